@@ -51,7 +51,7 @@ pub(crate) struct Api {
 pub(crate) enum Scope {
     Cluster,
     /// The node we are connected to.
-    Here,
+    Local,
 }
 
 impl Api {
@@ -71,9 +71,9 @@ impl Api {
         };
         let channel = match timeout_at(deadline, dialing).await {
             Ok(channel) => channel.map_err(within)?,
-            Err(_) => return Err(slow(&endpoint, global.timeout)),
+            Err(_) => return Err(timed_out(&endpoint, global.timeout)),
         };
-        let token = token(&endpoint, global)?;
+        let token = load_token(&endpoint, global)?;
         Ok(Self {
             queries: QueryClient::new(channel.clone()),
             client: AdminClient::new(channel),
@@ -92,18 +92,18 @@ impl Api {
         let patience = self.timeout.mul_f32(0.8);
         let request = AskRequest {
             question: Some(NodeQuestion { question: Some(question) }),
-            here: node.is_empty() && scope == Scope::Here,
+            here: node.is_empty() && scope == Scope::Local,
             node,
             limit,
             timeout_ms: u32::try_from(patience.as_millis()).unwrap_or(u32::MAX).max(1),
         };
-        let request = self.signed(request);
+        let request = self.with_token(request);
         match timeout_at(self.deadline, self.client.ask(request)).await {
             Ok(response) => {
                 let (stream, endpoint) = (response?.into_inner(), self.endpoint.clone());
                 Ok(Answers { stream, endpoint, timeout: self.timeout, summary: None })
             }
-            Err(_) => Err(slow(&self.endpoint, self.timeout)),
+            Err(_) => Err(timed_out(&self.endpoint, self.timeout)),
         }
     }
 
@@ -116,14 +116,14 @@ impl Api {
     ) -> Result<Option<query_reply::Answer>, Failure> {
         let mut request = QueryRequest::default();
         (request.node, request.question) = (node.or_else(|| self.node.clone()).unwrap_or_default(), Some(question));
-        let request = self.signed(request);
+        let request = self.with_token(request);
         match timeout_at(Instant::now() + self.timeout, self.queries.ask(request)).await {
             Ok(Err(status)) if status.code() == tonic::Code::Unimplemented => Ok(None),
             Ok(reply) => match reply?.into_inner().answer {
                 Some(query_reply::Answer::Error(why)) => Err(Failure::Failed(why)),
                 answer => Ok(answer),
             },
-            Err(_) => Err(slow(&self.endpoint, self.timeout)),
+            Err(_) => Err(timed_out(&self.endpoint, self.timeout)),
         }
     }
 
@@ -146,12 +146,12 @@ impl Api {
 
     /// Asks one node, with the full timeout again, and returns all pages of its answer.
     pub(crate) async fn ask_rows(&mut self, node: &str, question: Question) -> Result<Vec<Answer>, Failure> {
-        let named = self.narrow(Some(node.to_owned()));
-        let gathered = self.ask_again(Scope::Here, question).await;
-        self.narrow(named);
+        let named = self.set_target_node(Some(node.to_owned()));
+        let gathered = self.ask_again(Scope::Local, question).await;
+        self.set_target_node(named);
         let mut gathered = gathered?;
         let answers = std::mem::take(&mut gathered.answers);
-        gathered.complete()?;
+        gathered.ensure_complete()?;
         Ok(answers.into_iter().map(|(_, answer)| answer).collect())
     }
 
@@ -160,14 +160,14 @@ impl Api {
     }
 
     /// Asks the connected node, regardless of `--node`.
-    pub(crate) async fn ask_here(&mut self, question: Question) -> Result<Answer, Failure> {
-        let named = self.narrow(None);
-        let gathered = self.ask_again(Scope::Here, question).await;
-        self.narrow(named);
+    pub(crate) async fn ask_local(&mut self, question: Question) -> Result<Answer, Failure> {
+        let named = self.set_target_node(None);
+        let gathered = self.ask_again(Scope::Local, question).await;
+        self.set_target_node(named);
         let mut gathered = gathered?;
         match gathered.answers.pop() {
             Some((_, answer)) => Ok(answer),
-            None => Err(gathered.complete().err().unwrap_or_else(Failure::unexpected)),
+            None => Err(gathered.ensure_complete().err().unwrap_or_else(Failure::unexpected)),
         }
     }
 
@@ -175,30 +175,30 @@ impl Api {
         self.timeout = self.timeout.min(patience);
     }
 
-    pub(crate) const fn is_narrowed(&self) -> bool {
+    pub(crate) const fn has_target_node(&self) -> bool {
         self.node.is_some()
     }
 
     /// Sends later questions to this node only, or to all. Returns the previous setting.
-    pub(crate) fn narrow(&mut self, node: Option<String>) -> Option<String> {
+    pub(crate) fn set_target_node(&mut self, node: Option<String>) -> Option<String> {
         std::mem::replace(&mut self.node, node)
     }
 
     pub(crate) async fn join(&mut self, seed: String) -> Result<Vec<Member>, Failure> {
-        let request = self.signed(JoinRequest { seed });
+        let request = self.with_token(JoinRequest { seed });
         let patience = JOIN_TIMEOUT.max(self.timeout);
         match tokio::time::timeout(patience, self.client.join(request)).await {
             Ok(response) => Ok(response?.into_inner().members),
-            Err(_) => Err(slow(&self.endpoint, patience)),
+            Err(_) => Err(timed_out(&self.endpoint, patience)),
         }
     }
 
     pub(crate) async fn leave(&mut self) -> Result<(), Failure> {
-        let request = self.signed(LeaveRequest {});
+        let request = self.with_token(LeaveRequest {});
         let patience = JOIN_TIMEOUT.max(self.timeout);
         match tokio::time::timeout(patience, self.client.leave(request)).await {
             Ok(response) => Ok(response.map(|_| ())?),
-            Err(_) => Err(slow(&self.endpoint, patience)),
+            Err(_) => Err(timed_out(&self.endpoint, patience)),
         }
     }
 
@@ -207,15 +207,15 @@ impl Api {
         &mut self,
         pieces: impl Iterator<Item = Piece> + Send + 'static,
     ) -> Result<ImportReply, Failure> {
-        let request = self.signed(tokio_stream::iter(pieces));
+        let request = self.with_token(tokio_stream::iter(pieces));
         let patience = IMPORT_TIMEOUT.max(self.timeout);
         match tokio::time::timeout(patience, self.client.import(request)).await {
             Ok(response) => Ok(response?.into_inner()),
-            Err(_) => Err(slow(&self.endpoint, patience)),
+            Err(_) => Err(timed_out(&self.endpoint, patience)),
         }
     }
 
-    fn signed<T>(&self, message: T) -> Request<T> {
+    fn with_token<T>(&self, message: T) -> Request<T> {
         let mut request = Request::new(message);
         if let Some(token) = &self.token {
             request.metadata_mut().insert("authorization", token.clone());
@@ -232,18 +232,18 @@ pub(crate) struct Gathered {
 
 impl Gathered {
     /// Fails unless every running member answered. Call it after printing the answers.
-    pub(crate) fn complete(self) -> Result<(), Failure> {
-        complete(self.summary.silent)
+    pub(crate) fn ensure_complete(self) -> Result<(), Failure> {
+        ensure_complete(self.summary.silent)
     }
 
     /// Like [`Self::ensure_complete`], but prints the reason once if all nodes refused for the same reason.
-    pub(crate) fn agreed(self) -> Result<(), Failure> {
+    pub(crate) fn ensure_accepted(self) -> Result<(), Failure> {
         let silent = &self.summary.silent;
         match silent.first() {
             Some(first) if silent.iter().all(|one| one.refused && one.reason == first.reason) => {
                 Err(Failure::Failed(first.reason.clone()))
             }
-            _ => self.complete(),
+            _ => self.ensure_complete(),
         }
     }
 
@@ -257,13 +257,13 @@ impl Gathered {
     }
 
     /// Prints the members that were not asked because they are down. Call it after changes that concern every node.
-    pub(crate) fn print_absent(&self, err: &mut dyn Write) -> Result<(), Failure> {
-        print_absent(&self.summary, err)
+    pub(crate) fn print_down_nodes(&self, err: &mut dyn Write) -> Result<(), Failure> {
+        print_down_nodes(&self.summary, err)
     }
 }
 
-fn print_absent(summary: &Summary, err: &mut dyn Write) -> Result<(), Failure> {
-    match absent(summary) {
+fn print_down_nodes(summary: &Summary, err: &mut dyn Write) -> Result<(), Failure> {
+    match describe_down_nodes(summary) {
         None => Ok(()),
         Some(absent) => Ok(writeln!(err, "not asked: {}", printable(&absent))?),
     }
@@ -280,7 +280,7 @@ impl Answers {
     pub(crate) async fn next(&mut self) -> Result<Option<(String, NodeAnswer)>, Failure> {
         loop {
             let Ok(part) = tokio::time::timeout(self.timeout, self.stream.message()).await else {
-                return Err(slow(&self.endpoint, self.timeout));
+                return Err(timed_out(&self.endpoint, self.timeout));
             };
             match part? {
                 Some(AskPart { node, part: Some(Part::Answer(answer)) }) => return Ok(Some((node, answer))),
@@ -296,17 +296,17 @@ impl Answers {
         }
     }
 
-    pub(crate) fn complete(self) -> Result<(), Failure> {
-        complete(self.summary.unwrap_or_default().silent)
+    pub(crate) fn ensure_complete(self) -> Result<(), Failure> {
+        ensure_complete(self.summary.unwrap_or_default().silent)
     }
 
     /// Whether every running member answered. `false` until all pages have arrived.
-    pub(crate) fn is_whole(&self) -> bool {
+    pub(crate) fn is_complete(&self) -> bool {
         self.summary.as_ref().is_some_and(|summary| summary.silent.is_empty())
     }
 
-    pub(crate) fn print_absent(&self, err: &mut dyn Write) -> Result<(), Failure> {
-        self.summary.as_ref().map_or(Ok(()), |summary| print_absent(summary, err))
+    pub(crate) fn print_down_nodes(&self, err: &mut dyn Write) -> Result<(), Failure> {
+        self.summary.as_ref().map_or(Ok(()), |summary| print_down_nodes(summary, err))
     }
 
     pub(crate) fn not_found(self, what: String) -> Failure {
@@ -315,19 +315,19 @@ impl Answers {
 }
 
 fn not_found(summary: Summary, what: String) -> Failure {
-    let what = match absent(&summary) {
+    let what = match describe_down_nodes(&summary) {
         Some(absent) => format!("{what}; {absent}"),
         None => what,
     };
-    complete(summary.silent).err().unwrap_or(Failure::NotFound(what))
+    ensure_complete(summary.silent).err().unwrap_or(Failure::NotFound(what))
 }
 
-fn absent(summary: &Summary) -> Option<String> {
+fn describe_down_nodes(summary: &Summary) -> Option<String> {
     let each: Vec<_> = summary.absent.iter().map(|one| format!("`{}` is {}", one.node, one.state)).collect();
     (!each.is_empty()).then(|| each.join(", "))
 }
 
-pub(crate) fn complete(silent: Vec<Silent>) -> Result<(), Failure> {
+pub(crate) fn ensure_complete(silent: Vec<Silent>) -> Result<(), Failure> {
     match silent.as_slice() {
         [] => Ok(()),
         all if all.iter().all(|one| one.refused) => Err(Failure::refused(all)),
@@ -354,8 +354,8 @@ fn default_endpoint() -> Result<Endpoint, Failure> {
 /// Runs connections on a thread of their own. The main thread blocks while nobody reads the output (`| less`), and a
 /// node drops a caller that does not answer for 20 s.
 fn background_runtime() -> io::Result<&'static Handle> {
-    static ASIDE: OnceLock<Handle> = OnceLock::new();
-    if let Some(handle) = ASIDE.get() {
+    static RUNTIME: OnceLock<Handle> = OnceLock::new();
+    if let Some(handle) = RUNTIME.get() {
         return Ok(handle);
     }
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
@@ -364,7 +364,7 @@ fn background_runtime() -> io::Result<&'static Handle> {
     std::thread::Builder::new()
         .name("connections".into())
         .spawn(move || runtime.block_on(std::future::pending::<()>()))?;
-    Ok(ASIDE.get_or_init(|| handle))
+    Ok(RUNTIME.get_or_init(|| handle))
 }
 
 async fn dial(endpoint: &Endpoint, ca: Option<&Path>) -> io::Result<Channel> {
@@ -398,7 +398,7 @@ async fn dial(endpoint: &Endpoint, ca: Option<&Path>) -> io::Result<Channel> {
 
 /// The token for a TCP endpoint. If no file was named and the default one does not exist, the broker decides whether it
 /// needs a token.
-fn token(endpoint: &Endpoint, global: &Global) -> Result<Option<MetadataValue<Ascii>>, Failure> {
+fn load_token(endpoint: &Endpoint, global: &Global) -> Result<Option<MetadataValue<Ascii>>, Failure> {
     let port = match endpoint {
         Endpoint::Unix(_) => return Ok(None),
         Endpoint::Tcp(address) => address.port(),
@@ -428,6 +428,6 @@ fn unreachable(endpoint: &Endpoint, error: io::Error) -> Failure {
     }
 }
 
-fn slow(endpoint: &Endpoint, patience: Duration) -> Failure {
+fn timed_out(endpoint: &Endpoint, patience: Duration) -> Failure {
     Failure::Unreachable(format!("no answer from `{endpoint}` within {patience:?}"))
 }

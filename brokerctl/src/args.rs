@@ -12,7 +12,7 @@ use proto::endpoint::Endpoint;
 #[command(next_help_heading = "General options")]
 pub(crate) struct Global {
     /// Address of the broker [default: the current user's local broker]
-    #[arg(long, global = true, env = "BROKERCTL_ENDPOINT", value_name = "unix:PATH|HOST:PORT|tls:HOST:PORT", value_parser = endpoint)]
+    #[arg(long, global = true, env = "BROKERCTL_ENDPOINT", value_name = "unix:PATH|HOST:PORT|tls:HOST:PORT", value_parser = parse_endpoint)]
     pub(crate) endpoint: Option<Endpoint>,
     /// Output format (csv for lists only)
     #[arg(short = 'o', long = "output", global = true, value_enum, default_value_t = Output::Table, value_name = "OUTPUT")]
@@ -48,7 +48,7 @@ pub(crate) struct Global {
 
 impl Global {
     /// Applies flags that stand for others, such as `--json`.
-    pub(crate) fn settled(self) -> Self {
+    pub(crate) fn normalized(self) -> Self {
         let output = if self.json || self.asked == Output::Json { Format::Json } else { Format::Table };
         let csv = !self.json && self.asked == Output::Csv;
         // Values from an environment file may end with a carriage return.
@@ -59,7 +59,7 @@ impl Global {
 }
 
 /// Trims white space, which an environment file may add.
-fn endpoint(text: &str) -> Result<Endpoint, String> {
+fn parse_endpoint(text: &str) -> Result<Endpoint, String> {
     let text = text.trim();
     if text.is_empty() {
         return Err("is empty: give an address, or unset BROKERCTL_ENDPOINT".into());

@@ -30,13 +30,13 @@ pub(crate) fn line<'a>(out: &mut dyn Write, cells: impl Iterator<Item = Value<'a
 /// Spreadsheets treat cells that begin with one of these as formulas, and clients choose their own ids. A leading
 /// apostrophe keeps the cell a text. Text that begins with an apostrophe gets another one, so that removing the first
 /// always restores the text. Some spreadsheets ignore spaces before these characters.
-const NOT_TEXT: [char; 5] = ['=', '+', '-', '@', '\''];
+const FORMULA_PREFIXES: [char; 5] = ['=', '+', '-', '@', '\''];
 
 fn push(line: &mut String, text: &str) {
     // Escape invisible characters as in tables. These include line ends, so that each row stays one line.
     let text = printable(text);
     // A dash alone stands for a missing value in tables, and is no formula.
-    let mark = if text.trim_start().starts_with(NOT_TEXT) && text != "-" { "'" } else { "" };
+    let mark = if text.trim_start().starts_with(FORMULA_PREFIXES) && text != "-" { "'" } else { "" };
     if text.contains([',', '"']) {
         line.extend(["\"", mark, &text.replace('"', "\"\""), "\""]);
     } else {
@@ -55,7 +55,7 @@ mod tests {
     }
 
     #[test]
-    fn a_line_is_what_rfc_4180_says() {
+    fn line_follows_rfc_4180() {
         let cells = ["a", "b,c", "say \"hi\"", "", "é"].map(Value::from);
         assert_eq!(written(&cells), "a,\"b,c\",\"say \"\"hi\"\"\",,é\r\n");
         let cells = [Value::Number(7), Value::Flag(true), Value::Time(0), Value::Absent("never"), Value::Seconds(60)];
@@ -63,13 +63,13 @@ mod tests {
     }
 
     #[test]
-    fn text_that_a_spreadsheet_would_work_out_stays_text() {
+    fn formulas_are_escaped() {
         let cells = ["=1+1", "+/temp", "-x", "@a", "'=1", "a=1", " =2", "=\"a\",1"].map(Value::from);
         assert_eq!(written(&cells), "'=1+1,'+/temp,'-x,'@a,''=1,a=1,' =2,\"'=\"\"a\"\",1\"\r\n");
     }
 
     #[test]
-    fn a_client_id_commands_no_terminal_and_ends_no_line() {
+    fn control_characters_are_escaped() {
         assert_eq!(written(&[Value::from("\u{1b}[2J\r\nx\t=1")]), "\\u{1b}[2J\\u{d}\\u{a}x\\u{9}=1\r\n");
     }
 }

@@ -12,7 +12,7 @@ use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
 
-const KNOWN: [&str; 3] =
+const SYSTEM_CA_FILES: [&str; 3] =
     ["/etc/ssl/certs/ca-certificates.crt", "/etc/pki/tls/certs/ca-bundle.crt", "/etc/ssl/cert.pem"];
 
 pub(crate) async fn connect(host: &str, port: u16, ca: Option<&Path>) -> io::Result<TlsStream<TcpStream>> {
@@ -25,7 +25,7 @@ pub(crate) async fn connect(host: &str, port: u16, ca: Option<&Path>) -> io::Res
 }
 
 fn config(ca: Option<&Path>) -> Result<ClientConfig, String> {
-    let known = || KNOWN.iter().map(PathBuf::from).find(|path| path.exists());
+    let known = || SYSTEM_CA_FILES.iter().map(PathBuf::from).find(|path| path.exists());
     let file = ca.map(Path::to_owned).or_else(known);
     let file = file.ok_or("this machine has no trusted CA certificates: give that of the broker with --ca-file")?;
     let config = pem::certificates(&file).and_then(tls::trusting);

@@ -5,21 +5,21 @@ mod api;
 mod args;
 mod command;
 mod csv;
+mod drain;
 mod encrypted;
 mod failure;
-mod guesses;
+mod hints;
 mod lists;
-mod moving;
 mod nouns;
 mod output;
 mod payload;
 mod rules;
 mod session;
+mod suggestions;
 mod table;
 mod terminal;
 mod text;
 mod time;
-mod words;
 
 use std::ffi::OsString;
 use std::io::Write;
@@ -60,19 +60,19 @@ async fn run_command(args: Vec<OsString>, streams: &mut Streams<'_>) -> u8 {
     let Args { global, command } = match nouns::parse(&args) {
         Ok(args) => args,
         Err(mut error) => {
-            if let Some(instead) = words::instead(&error, &args) {
+            if let Some(instead) = hints::replacement_hint(&error, &args) {
                 let _ = writeln!(streams.err, "brokerctl: {instead}");
                 return 2;
             }
-            guesses::keep_similar(&mut error);
+            suggestions::keep_similar(&mut error);
             let (to, code) = if error.use_stderr() { (&mut *streams.err, 2) } else { (&mut *streams.out, 0) };
-            let verbs = words::verbs(&error, &args).map(|verbs| verbs + "\n").unwrap_or_default();
+            let verbs = hints::list_verbs(&error, &args).map(|verbs| verbs + "\n").unwrap_or_default();
             let _ = write!(to, "{}{verbs}", error.render()).and_then(|()| to.flush());
             return code;
         }
     };
     let is_terminal = streams.is_terminal;
-    let global = global.settled();
+    let global = global.normalized();
     let mut session = Session { global, out: &mut *streams.out, err: &mut *streams.err, is_terminal };
     let done = if session.global.csv && !command.has_rows() {
         Err(Failure::Usage("`-o csv` is for lists only: use `-o json`".into()))

@@ -46,7 +46,7 @@ mod tests {
     }
 
     #[test]
-    fn every_list_is_its_noun_and_prints_csv() {
+    fn noun_alone_lists_and_supports_csv() {
         let command = Args::command();
         let nouns = command.get_subcommands().filter(|noun| noun.find_subcommand("list").is_some());
         let nouns: Vec<&str> = nouns.map(clap::Command::get_name).chain(["authz rules"]).collect();

@@ -34,7 +34,7 @@ mod tests {
 
     /// The JSON counterpart of the escaping test in `text.rs`.
     #[test]
-    fn nor_can_it_from_a_document_which_means_the_same() {
+    fn json_escapes_control_characters() {
         let id = "é\u{7f}\u{85}\u{9b}31m\u{202e}\u{1b}\n\"\\";
         let mut out = Vec::new();
         assert!(json(&mut out, &[id]).is_ok());

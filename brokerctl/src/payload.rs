@@ -101,14 +101,14 @@ mod tests {
     }
 
     #[test]
-    fn binary_data_cannot_command_the_terminal() {
+    fn control_bytes_are_escaped() {
         assert_eq!(lines(b"\x1b[2J\xff"), [format!("00000000  {:47}  .[2J.", "1b 5b 32 4a ff")]);
         assert_eq!(lines("a\u{202e}b\nc".as_bytes()), ["a\\u{202e}b", "c"]);
         assert_eq!(line(b"\x00\x01", false), "0x0001");
     }
 
     #[test]
-    fn text_that_was_cut_within_a_character_stays_text() {
+    fn truncated_utf8_stays_text() {
         assert_eq!([line(b"a\n b\xc3", true), line(b"a\xc3", false)], ["a b", "0x61c3"]);
         assert_eq!(field(b"a\xc3", true), ("payload", "a".into()));
     }

@@ -11,11 +11,11 @@ use crate::csv;
 use crate::failure::Failure;
 use crate::text::printable;
 
-const CHUNK: usize = 1000;
+const CHUNK_ROWS: usize = 1000;
 /// Maximum number of characters shown in a cell. A client id may have 65,535, and would make every other line as long.
-const CELL: usize = 250;
+const MAX_CELL: usize = 250;
 const SPACING: usize = 2;
-const LEAST: usize = 8;
+const MIN_WIDTH: usize = 8;
 
 /// How to print tables.
 #[derive(Clone, Copy, Debug)]
@@ -43,16 +43,27 @@ pub(crate) struct Writer<'a> {
     /// The visible columns, chosen with the first rows.
     shown: Option<Vec<usize>>,
     widths: Vec<usize>,
-    least: Vec<usize>,
+    min_widths: Vec<usize>,
     rows: Vec<Vec<String>>,
 }
 
 impl<'a> Writer<'a> {
     pub(crate) fn new(out: &'a mut dyn Write, columns: &[&str], Layout { has_header, width, is_csv }: Layout) -> Self {
-        let (widths, least) = (vec![0; columns.len()], columns.iter().map(|name| name.len().max(LEAST)).collect());
+        let (widths, least) = (vec![0; columns.len()], columns.iter().map(|name| name.len().max(MIN_WIDTH)).collect());
         let columns: Vec<String> = columns.iter().map(|name| (*name).to_owned()).collect();
         let (essential, rows) = (columns.clone(), Vec::new());
-        Self { out, columns, header_is_due: has_header, is_csv, width, essential, shown: None, widths, least, rows }
+        Self {
+            out,
+            columns,
+            header_is_due: has_header,
+            is_csv,
+            width,
+            essential,
+            shown: None,
+            widths,
+            min_widths: least,
+            rows,
+        }
     }
 
     /// Keeps only these columns if not all fit.
@@ -60,9 +71,9 @@ impl<'a> Writer<'a> {
         Self { essential: columns.iter().map(|name| name.to_uppercase()).collect(), ..self }
     }
 
-    pub(crate) fn at_least(mut self, column: &str, width: usize) -> Self {
+    pub(crate) fn with_min_width(mut self, column: &str, width: usize) -> Self {
         if let Some(at) = self.columns.iter().position(|name| name == column) {
-            self.least[at] = width;
+            self.min_widths[at] = width;
         }
         self
     }
@@ -73,10 +84,10 @@ impl<'a> Writer<'a> {
             return csv::line(self.out, cells.iter().map(|cell| Value::from(cell.as_str())));
         }
         for cell in &mut cells {
-            show(cell);
+            sanitize(cell);
         }
         self.rows.push(cells);
-        if self.rows.len() >= CHUNK {
+        if self.rows.len() >= CHUNK_ROWS {
             self.flush()?;
         }
         Ok(())
@@ -106,7 +117,7 @@ impl<'a> Writer<'a> {
             for (width, cell) in self.widths.iter_mut().zip(row) {
                 *width = width_of(cell).max(*width);
             }
-            for (least, cell) in self.least.iter_mut().zip(row).filter(|(_, cell)| is_number_or_time(cell)) {
+            for (least, cell) in self.min_widths.iter_mut().zip(row).filter(|(_, cell)| is_number_or_time(cell)) {
                 *least = cell.len().max(*least);
             }
         }
@@ -134,7 +145,7 @@ impl<'a> Writer<'a> {
     /// Omits columns if not all fit, then narrows the widest ones.
     fn fit(&mut self) {
         let Some(room) = self.width else { return };
-        let (columns, least, widths) = (&self.columns, &self.least, &mut self.widths);
+        let (columns, least, widths) = (&self.columns, &self.min_widths, &mut self.widths);
         let total =
             |shown: &[usize], widths: &[usize]| shown.iter().map(|at| widths[*at] + SPACING).sum::<usize>() - SPACING;
         let shown = self.shown.get_or_insert_with(|| {
@@ -166,12 +177,12 @@ fn width_of(cell: &str) -> usize {
     if cell.is_ascii() { cell.len() } else { cell.width() }
 }
 
-fn show(cell: &mut String) {
+fn sanitize(cell: &mut String) {
     if let std::borrow::Cow::Owned(safe) = printable(cell) {
         *cell = safe;
     }
-    if cell.len() > CELL
-        && let Some((end, _)) = cell.char_indices().nth(CELL)
+    if cell.len() > MAX_CELL
+        && let Some((end, _)) = cell.char_indices().nth(MAX_CELL)
     {
         cell.replace_range(end.., "...");
     }
@@ -217,7 +228,7 @@ mod tests {
 
     #[test]
     fn csv_has_whole_cells_and_always_a_header() {
-        let (mut out, long) = (Vec::new(), "x".repeat(2 * CELL));
+        let (mut out, long) = (Vec::new(), "x".repeat(2 * MAX_CELL));
         let layout = Layout { is_csv: true, width: Some(20), ..Layout::FULL };
         Writer::new(&mut out, &["CLIENT ID"], layout).flush().unwrap();
         let mut writer = Writer::new(&mut out, &["A", "B"], layout);
@@ -242,21 +253,21 @@ mod tests {
     }
 
     #[test]
-    fn a_monstrous_client_id_is_cut() {
+    fn huge_client_id_is_truncated() {
         let mut cell = "é".repeat(65_535);
-        show(&mut cell);
+        sanitize(&mut cell);
         assert_eq!(cell, format!("{}...", "é".repeat(250)));
     }
 
     #[test]
-    fn a_table_of_nothing_prints_nothing() {
+    fn empty_table_prints_nothing() {
         let mut out = Vec::new();
         Writer::new(&mut out, &["CLIENTID"], Layout::FULL).flush().unwrap();
         assert!(out.is_empty());
     }
 
     #[test]
-    fn columns_and_then_letters_give_way_where_there_is_no_room() {
+    fn narrow_table_drops_columns_then_truncates() {
         let table = |width, id: &str| {
             let mut out = Vec::new();
             let layout = Layout { width: Some(width), ..Layout::FULL };

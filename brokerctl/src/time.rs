@@ -50,7 +50,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_span_is_short() {
+    fn span_uses_largest_units() {
         assert_eq!([59, 3_599, 7_260, 90_000].map(span), ["59 s", "59 min", "2 h 1 min", "1 d 1 h"]);
     }
 

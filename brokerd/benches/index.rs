@@ -14,9 +14,9 @@ use mqtt::{Message, Qos, Time};
 const MILLION: u32 = 1_000_000;
 
 /// A filter pattern: its name, a generator of the i-th filter, and one of a topic that only this filter matches.
-type Shape = (&'static str, fn(u32) -> String, fn(u32) -> String);
+type Pattern = (&'static str, fn(u32) -> String, fn(u32) -> String);
 
-const SHAPES: [Shape; 6] = [
+const PATTERNS: [Pattern; 6] = [
     ("exact", |i| format!("plant/{}/device/{i}/temp", i % 1000), |i| format!("plant/{}/device/{i}/temp", i % 1000)),
     (
         "plus in the middle",
@@ -26,7 +26,7 @@ const SHAPES: [Shape; 6] = [
     ("trailing #", |i| format!("plant/{}/device/{i}/#", i % 1000), |i| format!("plant/{}/device/{i}/a/b", i % 1000)),
     ("pairs (most nodes)", |i| format!("plant/{}/+/v{}", i / 2, i % 2), |i| format!("plant/{}/x/v{}", i / 2, i % 2)),
     ("leading plus", |i| format!("+/device/{i}/temp"), |i| format!("x/device/{i}/temp")),
-    ("mixed", |i| SHAPES[i as usize % 5].1(i), |i| SHAPES[i as usize % 5].2(i)),
+    ("mixed", |i| PATTERNS[i as usize % 5].1(i), |i| PATTERNS[i as usize % 5].2(i)),
 ];
 
 fn main() -> Result<()> {
@@ -47,13 +47,13 @@ fn main() -> Result<()> {
                 "left",
                 "refilled"
             );
-            (0..SHAPES.len()).try_for_each(|row| run_row(&row.to_string()))?;
+            (0..PATTERNS.len()).try_for_each(|row| run_row(&row.to_string()))?;
             println!();
             ["fan-out", "retained"].into_iter().try_for_each(run_row)
         }
-        Some(row) if row == "fan-out" => fan_out(),
-        Some(row) if row == "retained" => retained(),
-        Some(row) => shape(SHAPES[row.parse::<usize>()?]),
+        Some(row) if row == "fan-out" => bench_fan_out(),
+        Some(row) if row == "retained" => bench_retained(),
+        Some(row) => bench_pattern(PATTERNS[row.parse::<usize>()?]),
     }
 }
 
@@ -63,14 +63,14 @@ fn run_row(row: &str) -> Result<()> {
     Ok(())
 }
 
-fn shape((name, filter, topic): Shape) -> Result<()> {
-    let match_10 = time_matches(&filled(10, filter), 10, topic);
-    let match_10_000 = time_matches(&filled(10_000, filter), 10_000, topic);
+fn bench_pattern((name, filter, topic): Pattern) -> Result<()> {
+    let match_10 = time_matches(&build_index(10, filter), 10, topic);
+    let match_10_000 = time_matches(&build_index(10_000, filter), 10_000, topic);
     let text: usize = (0..MILLION).map(|i| filter(i).len()).sum();
-    let before = resident()?;
+    let before = resident_bytes()?;
     let index = Index::default();
     let (busy, slowest) = fill(&index, filter);
-    let held = resident()? - before;
+    let held = resident_bytes()? - before;
     let match_million = time_matches(&index, MILLION, topic);
     let mut removing = Duration::ZERO;
     for i in 0..MILLION {
@@ -81,9 +81,9 @@ fn shape((name, filter, topic): Shape) -> Result<()> {
     }
     // glibc merges freed small chunks and returns them to the kernel only when a large chunk is freed.
     drop(black_box(vec![1_u8; 100_000]));
-    let left = resident()?.saturating_sub(before);
+    let left = resident_bytes()?.saturating_sub(before);
     fill(&index, filter);
-    let refilled = resident()?.saturating_sub(before);
+    let refilled = resident_bytes()?.saturating_sub(before);
     println!(
         "{name:20} {:>8.1} {:>7.1} {:>12.0} {:>11} {:>9.0} ns {:>9.0} ns {:>9.0} ns {:>11.0} {:>7.1} {:>8.1}",
         per_million(text),
@@ -114,7 +114,7 @@ fn fill(index: &Index, filter: fn(u32) -> String) -> (Duration, Duration) {
     (busy, slowest)
 }
 
-fn filled(count: u32, filter: fn(u32) -> String) -> Index {
+fn build_index(count: u32, filter: fn(u32) -> String) -> Index {
     let index = Index::default();
     for i in 0..count {
         index.subscribe(&Arc::from(filter(i)), subscriber(i), || 1);
@@ -144,15 +144,15 @@ fn time_matches(index: &Index, count: u32, topic: fn(u32) -> String) -> f64 {
     start.elapsed().as_nanos() as f64 / f64::from(5 * TOPICS)
 }
 
-fn fan_out() -> Result<()> {
+fn bench_fan_out() -> Result<()> {
     let (index, filter) = (Index::default(), Arc::from("fan/out"));
-    let before = resident()?;
+    let before = resident_bytes()?;
     let start = Instant::now();
     for session in 0..100_000 {
         index.subscribe(&filter, subscriber(session), || 1);
     }
     let subscribed = start.elapsed();
-    let held = resident()? - before;
+    let held = resident_bytes()? - before;
     let mut found = Matches::default();
     index.matches("fan/out", &mut found);
     found.clear();
@@ -173,16 +173,16 @@ fn fan_out() -> Result<()> {
     Ok(())
 }
 
-fn retained() -> Result<()> {
+fn bench_retained() -> Result<()> {
     let topics: Vec<String> = (0..MILLION).map(|i| format!("plant/{}/{}", i / 10, i % 10)).collect();
-    let before = resident()?;
+    let before = resident_bytes()?;
     let store = Retained::new(Limits { max_messages: usize::MAX, max_bytes: usize::MAX });
     let start = Instant::now();
     for topic in &topics {
         store.set(Arc::new(Message::new(topic, b"", b"21.5")))?;
     }
     let set = start.elapsed();
-    let held = resident()? - before;
+    let held = resident_bytes()? - before;
     let counted = store.counts().bytes;
     println!(
         "retained, 1000000 messages: {:.1} bytes each ({:.1} of them the message), {} ns to set",
@@ -218,7 +218,7 @@ fn per_million(total: usize) -> f64 {
     total as f64 / f64::from(MILLION)
 }
 
-fn resident() -> Result<usize> {
+fn resident_bytes() -> Result<usize> {
     let status = std::fs::read_to_string("/proc/self/status")?;
     let line = status.lines().find_map(|line| line.strip_prefix("VmRSS:")).context("no VmRSS")?;
     Ok(line.trim().trim_end_matches(" kB").parse::<usize>()? * 1024)

@@ -69,7 +69,7 @@ impl Cli {
         let matches = Self::command().try_get_matches();
         let parsed =
             matches.and_then(|matches| Ok((Self::from_arg_matches(&matches)?, matches.get_one("restore").cloned())));
-        parsed.unwrap_or_else(|error| without_wild_guess(error).exit())
+        parsed.unwrap_or_else(|error| drop_bad_suggestion(error).exit())
     }
 
     /// Combines flags, environment and file into the configuration.
@@ -165,7 +165,7 @@ impl Cli {
 }
 
 /// clap suggests flags that share only some letters with the unknown one.
-fn without_wild_guess(mut error: clap::Error) -> clap::Error {
+fn drop_bad_suggestion(mut error: clap::Error) -> clap::Error {
     if let (Some(ContextValue::String(typed)), Some(ContextValue::String(guess))) =
         (error.get(ContextKind::InvalidArg), error.get(ContextKind::SuggestedArg))
         && proto::similar::distance(typed, guess).is_none()
@@ -193,7 +193,7 @@ mod tests {
     }
 
     #[test]
-    fn the_definition_is_sound_and_help_ends_with_examples() {
+    fn cli_is_valid_and_help_has_examples() {
         Cli::command().debug_assert();
         let help = Cli::command().render_long_help().to_string();
         assert!(help.contains("--check-config") && help.contains("Join the cluster of 10.0.0.1"), "{help}");
@@ -217,7 +217,7 @@ mod tests {
 
     #[test]
     fn only_similar_flags_are_suggested() {
-        let said = |flag| without_wild_guess(Cli::try_parse_from(["brokerd", flag]).unwrap_err()).to_string();
+        let said = |flag| drop_bad_suggestion(Cli::try_parse_from(["brokerd", flag]).unwrap_err()).to_string();
         assert!(said("--confg").contains("'--config'"));
         assert!(!said("--server").contains("similar"), "{}", said("--server"));
     }
@@ -232,13 +232,13 @@ mod tests {
     }
 
     #[test]
-    fn check_config_says_valid_and_exits_with_0() {
+    fn check_config_exits_0_if_valid() {
         let (flow, out, err) = run(&["--check-config"]);
         assert_eq!((flow, out.as_str(), err.as_str()), (ControlFlow::Break(0), "configuration is valid\n", ""));
     }
 
     #[test]
-    fn check_config_reads_every_file_that_a_start_reads() {
+    fn check_config_reads_all_files() {
         let dir = tempfile::tempdir().unwrap();
         let at = |name: &str| dir.path().join(name).display().to_string();
         std::fs::write(at("acl.conf"), "allow all all #\nrubbish\n").unwrap();
@@ -260,7 +260,7 @@ mod tests {
     }
 
     #[test]
-    fn check_config_tells_every_problem_and_exits_with_1() {
+    fn check_config_lists_problems_and_exits_1() {
         let (flow, out, err) =
             run(&["--check-config", "--seed", "a:1", "--set", "mqtt.max_inflight=0", "--set", "x=1"]);
         assert_eq!((flow, out.as_str()), (ControlFlow::Break(1), ""));
@@ -269,7 +269,7 @@ mod tests {
     }
 
     #[test]
-    fn a_missing_file_is_told_before_anything_else() {
+    fn missing_file_is_reported_first() {
         let (flow, _, err) = run(&["--config", "/nonexistent/b.toml"]);
         assert_eq!(flow, ControlFlow::Break(1));
         assert!(err.contains("/nonexistent/b.toml") && err.contains("No such file"), "{err}");

@@ -11,14 +11,14 @@ use std::sync::Arc;
 use brokerd_base::limits;
 use brokerd_base::notify::Manager;
 use brokerd_base::shutdown::Signals;
-use brokerd_base::telemetry::{self, say};
+use brokerd_base::telemetry::{self, print_line};
 use brokerd_config::{Config, Machine, Running};
 use rustix::fs::Mode;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio_util::sync::CancellationToken;
 
 use self::triggers::{Triggers, WatchedFiles};
-use crate::broker::{self, Broker, Given, Origin, Reread};
+use crate::broker::{self, Broker, Origin, Reread, StartOptions};
 use crate::cli::Cli;
 
 /// Status texts for the service manager.
@@ -31,7 +31,7 @@ pub fn run() -> ExitCode {
     // Only this user may read files that the node creates, even in a directory open to others.
     rustix::process::umask(Mode::RWXG | Mode::RWXO);
     let environment = std::env::vars_os().collect();
-    let files = WatchedFiles::of_configuration(cli.config.clone());
+    let files = WatchedFiles::for_config(cli.config.clone());
     let running = match cli.start(environment, Machine::here(), &mut stdout(), &mut stderr()) {
         ControlFlow::Continue(running) => running,
         ControlFlow::Break(code) => return ExitCode::from(code),
@@ -44,7 +44,7 @@ pub fn run() -> ExitCode {
         }
     };
     if let Err(error) = &ended {
-        telemetry::say_why(error);
+        telemetry::print_error(error);
     }
     telemetry::finish();
     if ended.is_ok() { ExitCode::SUCCESS } else { ExitCode::FAILURE }
@@ -54,14 +54,17 @@ fn restore(cli: &Cli, config: &Config, archive: &Path) -> anyhow::Result<()> {
     telemetry::open(&config.log.filter, cli.verbose, config.log.format)?;
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     runtime.block_on(broker::prepare_restore(config, archive))?;
-    say(format_args!("{} imports the archive at its next start: start it before the other nodes", config.node.name));
+    print_line(format_args!(
+        "{} imports the archive at its next start: start it before the other nodes",
+        config.node.name
+    ));
     Ok(())
 }
 
 fn run_node(cli: &Cli, running: &Running, files: Option<WatchedFiles>) -> anyhow::Result<()> {
     let config = running.config();
     telemetry::open(&config.log.filter, cli.verbose, config.log.format)?;
-    warn(config);
+    log_warnings(config);
     let (before, after) = limits::raise_open_files();
     tracing::debug!(before, after, "open files");
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
@@ -76,7 +79,7 @@ fn run_node(cli: &Cli, running: &Running, files: Option<WatchedFiles>) -> anyhow
     })
 }
 
-fn warn(config: &Config) {
+fn log_warnings(config: &Config) {
     config.warnings.iter().for_each(|warning| tracing::warn!("{warning}"));
 }
 
@@ -85,13 +88,13 @@ async fn serve(cli: &Cli, running: &Running, triggers: Triggers, stop: &Cancella
     let (config, again) = (running.config(), cli.clone());
     let reread: Reread = Arc::new(move || {
         let config = again.load(std::env::vars_os().collect(), Machine::here());
-        config.inspect(warn)
+        config.inspect(log_warnings)
     });
     let again = cli.clone();
     let read = Box::new(move || again.sources_again(std::env::vars_os().collect(), Machine::here()));
     let origin = Some(Origin { running: running.clone(), read });
-    let given = Given { reread: Some(reread), origin, ..Given::default() };
-    let (manager, secrets) = (Manager::here(), WatchedFiles::of_secrets(running.secret_files()));
+    let given = StartOptions { reread: Some(reread), origin, ..StartOptions::default() };
+    let (manager, secrets) = (Manager::here(), WatchedFiles::for_secrets(running.secret_files()));
     let starting = Broker::start_with(config, given, |broker| {
         announce(config, broker);
         manager.status("joining the cluster");
@@ -104,14 +107,14 @@ async fn serve(cli: &Cli, running: &Running, triggers: Triggers, stop: &Cancella
         announce(config, &broker);
     }
     for listener in broker.listeners().iter() {
-        say(format_args!("mqtt {} listening on {}", listener.id(), listener.config.bind.in_full()));
+        print_line(format_args!("mqtt {} listening on {}", listener.id(), listener.config.bind.in_full()));
     }
-    say("ready");
+    print_line("ready");
     manager.ready(SERVING);
     let failure = tokio::select! {
         () = stop.cancelled() => None,
         why = broker.failed() => Some(why),
-        () = reload_when_asked(&broker, triggers, &manager) => None,
+        () = reload_on_trigger(&broker, triggers, &manager) => None,
         () = follow_secrets(&broker, secrets) => None,
         () = manager.watch(async || broker.workers().answer().await) => None,
     };
@@ -127,7 +130,7 @@ async fn serve(cli: &Cli, running: &Running, triggers: Triggers, stop: &Cancella
     failure.map_or(Ok(()), |why| Err(anyhow::anyhow!(why)))
 }
 
-async fn reload_when_asked(broker: &Broker, mut triggers: Triggers, manager: &Manager) {
+async fn reload_on_trigger(broker: &Broker, mut triggers: Triggers, manager: &Manager) {
     let mut failures = 0_u32;
     loop {
         triggers.next(failures, || broker.running().map(|it| it.reloaded_files()).unwrap_or_default()).await;
@@ -164,17 +167,17 @@ async fn reload_files(broker: &Broker) {
 
 fn announce(config: &Config, broker: &Broker) {
     let (version, node) = (broker::VERSION, &config.node);
-    say(format_args!("brokerd {version} is node {}, data in {}", node.name, node.data_dir.display()));
-    say(format_args!("admin listening on {}", broker.admin_endpoint()));
-    for (name, listen) in ["health", "http"].into_iter().zip(broker.doors()) {
+    print_line(format_args!("brokerd {version} is node {}, data in {}", node.name, node.data_dir.display()));
+    print_line(format_args!("admin listening on {}", broker.admin_endpoint()));
+    for (name, listen) in ["health", "http"].into_iter().zip(broker.http_listens()) {
         if let Some(listen) = listen {
-            say(format_args!("{name} listening on {}", listen.in_full()));
+            print_line(format_args!("{name} listening on {}", listen.in_full()));
         }
     }
     match broker.cluster_address() {
         Some(address) => {
-            say(format_args!("cluster {} listening on {address} (gossip and peers)", config.cluster.name));
+            print_line(format_args!("cluster {} listening on {address} (gossip and peers)", config.cluster.name));
         }
-        None => say("cluster off: no `cluster.secret` (create one with `brokerctl cluster keygen`)"),
+        None => print_line("cluster off: no `cluster.secret` (create one with `brokerctl cluster keygen`)"),
     }
 }

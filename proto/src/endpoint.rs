@@ -94,12 +94,12 @@ pub fn default_socket() -> PathBuf {
     let mut sockets: Vec<PathBuf> = runtime_dirs().into_iter().map(|dir| dir.join(SOCKET)).collect();
     let service = sockets.len() - 1;
     let found = sockets.iter().position(|socket| socket.exists());
-    let found = found.or_else(|| is_closed(&sockets[service]).then_some(service));
+    let found = found.or_else(|| is_forbidden(&sockets[service]).then_some(service));
     sockets.swap_remove(found.unwrap_or(0))
 }
 
 /// Whether this user may not read the directory of the socket. Connecting then reports that error.
-fn is_closed(socket: &Path) -> bool {
+fn is_forbidden(socket: &Path) -> bool {
     fs::symlink_metadata(socket).is_err_and(|error| error.kind() == io::ErrorKind::PermissionDenied)
 }
 
@@ -131,7 +131,7 @@ fn candidates(uid: u32, service: Option<PathBuf>, xdg: Option<PathBuf>, temp: &P
 pub fn make_private_dir(dir: &Path) -> io::Result<()> {
     match DirBuilder::new().mode(0o700).create(dir) {
         Err(error) if error.kind() != io::ErrorKind::AlreadyExists => {
-            Err(explain(dir, &format!("cannot be made: {error}")))
+            Err(path_error(dir, &format!("cannot be made: {error}")))
         }
         _ => check_private_dir(dir),
     }
@@ -151,11 +151,11 @@ pub fn check_private_dir(dir: &Path) -> io::Result<()> {
 /// # Errors
 /// Names the failed check.
 pub fn check_brokers_dir(dir: &Path) -> io::Result<()> {
-    let is_given = dir.parent().is_some_and(is_roots_alone);
+    let is_given = dir.parent().is_some_and(is_root_only);
     check(dir, |owner| owner == 0 || is_given)
 }
 
-fn is_roots_alone(dir: &Path) -> bool {
+fn is_root_only(dir: &Path) -> bool {
     fs::symlink_metadata(dir).is_ok_and(|meta| meta.is_dir() && meta.uid() == 0 && meta.mode() & 0o022 == 0)
 }
 
@@ -164,21 +164,21 @@ fn check(dir: &Path, is_trusted: impl Fn(u32) -> bool) -> io::Result<()> {
         .map_err(|error| io::Error::new(error.kind(), format!("`{}`: {error}", dir.display())))?;
     let uid = rustix::process::geteuid().as_raw();
     if meta.file_type().is_symlink() {
-        return Err(explain(dir, "is a symbolic link"));
+        return Err(path_error(dir, "is a symbolic link"));
     }
     if !meta.is_dir() {
-        return Err(explain(dir, "is not a directory"));
+        return Err(path_error(dir, "is not a directory"));
     }
     if meta.uid() != uid && !is_trusted(meta.uid()) {
-        return Err(explain(dir, &format!("belongs to user {}, not to {uid}", meta.uid())));
+        return Err(path_error(dir, &format!("belongs to user {}, not to {uid}", meta.uid())));
     }
     if meta.mode() & 0o022 != 0 {
-        return Err(explain(dir, "is writable by other users"));
+        return Err(path_error(dir, "is writable by other users"));
     }
     Ok(())
 }
 
-fn explain(path: &Path, why: &str) -> io::Error {
+fn path_error(path: &Path, why: &str) -> io::Error {
     io::Error::other(format!("`{}` {why}", path.display()))
 }
 
@@ -202,7 +202,7 @@ pub fn default_token_file(port: u16) -> PathBuf {
 pub fn write_token(path: &Path, token: &str) -> io::Result<()> {
     // Replace an existing file, because another user may have created it and still have it open.
     match fs::remove_file(path) {
-        Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(explain(path, &error.to_string())),
+        Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(path_error(path, &error.to_string())),
         _ => {}
     }
     let mut file = OpenOptions::new()
@@ -210,7 +210,7 @@ pub fn write_token(path: &Path, token: &str) -> io::Result<()> {
         .create_new(true)
         .mode(0o600)
         .open(path)
-        .map_err(|error| explain(path, &error.to_string()))?;
+        .map_err(|error| path_error(path, &error.to_string()))?;
     file.write_all(token.as_bytes())
 }
 
@@ -247,7 +247,7 @@ mod tests {
     }
 
     #[test]
-    fn a_token_reads_as_written_in_a_file_of_its_own() {
+    fn token_file_is_private_and_round_trips() {
         let temp = tempfile::tempdir().unwrap();
         let file = token_file(temp.path(), 7000);
         let elsewhere = temp.path().join("elsewhere");
@@ -260,7 +260,7 @@ mod tests {
     }
 
     #[test]
-    fn endpoints_read_as_they_print() {
+    fn endpoints_round_trip() {
         for text in [
             "unix:/run/brokerd/admin.sock",
             "127.0.0.1:7000",
@@ -274,7 +274,7 @@ mod tests {
     }
 
     #[test]
-    fn an_endpoint_that_leaves_the_machine_or_is_none_is_refused() {
+    fn invalid_or_non_loopback_endpoint_is_refused() {
         for text in [
             "unix:",
             "",
@@ -310,9 +310,9 @@ mod tests {
     fn foreign_runtime_directory_is_not_trusted() {
         let temp = tempfile::tempdir().unwrap();
         fs::set_permissions(temp.path(), fs::Permissions::from_mode(0o777)).unwrap();
-        assert!(!is_roots_alone(temp.path()), "a stranger could make a directory there");
-        assert!(is_roots_alone(Path::new("/proc")));
-        assert!(!is_roots_alone(&temp.path().join("missing")));
+        assert!(!is_root_only(temp.path()), "a stranger could make a directory there");
+        assert!(is_root_only(Path::new("/proc")));
+        assert!(!is_root_only(&temp.path().join("missing")));
         let stranger = rustix::process::geteuid().as_raw() + 1;
         let dir = temp.path().join("brokerd-1000");
         fs::create_dir(&dir).unwrap();

@@ -66,13 +66,13 @@ mod tests {
     }
 
     #[test]
-    fn counts_add_up_and_the_later_message_stays() {
+    fn sum_adds_counts_and_keeps_latest_message() {
         let parts = vec![vec![row("b", 2, 9)], vec![row("a", 1, 5), row("b", 3, 7)]];
         assert_eq!(sum(parts).rows, [row("a", 1, 5), row("b", 5, 9)]);
     }
 
     #[test]
-    fn quiet_topics_give_way_and_are_counted() {
+    fn quiet_topics_are_omitted_and_counted() {
         let sum = sum(vec![(1..=MAX_ROWS as u64 + 2).map(|number| row(&number.to_string(), number, 0)).collect()]);
         assert_eq!((sum.rows.len(), sum.omitted), (MAX_ROWS, 1 + 2));
     }

@@ -67,7 +67,7 @@ mod tests {
     }
 
     #[test]
-    fn other_words_are_not() {
+    fn unrelated_words_are_not_similar() {
         for (typed, known) in [
             ("headers", "address"),
             ("body", "topic"),

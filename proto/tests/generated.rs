@@ -32,7 +32,7 @@ fn generate(into: &Path) {
 }
 
 #[test]
-fn what_was_generated_is_what_the_definitions_say() {
+fn generated_code_is_up_to_date() {
     let kept = Path::new(env!("CARGO_MANIFEST_DIR")).join("src/generated");
     if std::env::var_os("PROTO_GENERATE").is_some() {
         generate(&kept);

@@ -22,7 +22,7 @@ use tonic::{Request, Response, Status, Streaming};
 use tonic_prost::ProstCodec;
 
 const FRAMES: u64 = 10_000;
-const MESSAGES: usize = 256;
+const BATCH_SIZE: usize = 256;
 
 fn frame(number: u64) -> Frame {
     let payload = bytes::Bytes::from_static(&[b'x'; 64]);
@@ -34,11 +34,11 @@ fn frame(number: u64) -> Frame {
         payload: payload.clone(),
         ..Message::default()
     };
-    let messages = (0..MESSAGES as u64).map(message).collect();
+    let messages = (0..BATCH_SIZE as u64).map(message).collect();
     Frame { hlc: number, body: Some(Body::Forward(Forward { number, ack: true, messages, may_wait: false })) }
 }
 
-fn count(frame: &Frame) -> u64 {
+fn message_count(frame: &Frame) -> u64 {
     match &frame.body {
         Some(Body::Forward(forward)) => forward.messages.len() as u64,
         _ => 0,
@@ -59,7 +59,7 @@ impl ClientStreamingService<Frame> for Sink {
         Box::pin(async move {
             let (mut stream, mut messages) = (request.into_inner(), 0);
             while let Some(frame) = stream.next().await {
-                messages += count(&frame?);
+                messages += message_count(&frame?);
             }
             Ok(Response::new(ForwardAck { up_to: messages, ..ForwardAck::default() }))
         })
@@ -119,7 +119,7 @@ async fn over_frames() -> u64 {
                     break;
                 }
                 buffer.advance(4);
-                messages += count(&Frame::decode(buffer.split_to(length).freeze()).unwrap());
+                messages += message_count(&Frame::decode(buffer.split_to(length).freeze()).unwrap());
             }
             buffer.reserve(16 << 10);
             if socket.read_buf(&mut buffer).await.unwrap() == 0 {
@@ -142,7 +142,7 @@ async fn over_frames() -> u64 {
 }
 
 /// User and system time of this process, which the kernel counts in ticks of 10 ms.
-fn cpu() -> Duration {
+fn cpu_time() -> Duration {
     let stat = std::fs::read_to_string("/proc/self/stat").unwrap();
     let after_name = stat.rsplit(") ").next().unwrap();
     let ticks: u64 = after_name.split(' ').skip(11).take(2).map(|field| field.parse::<u64>().unwrap()).sum();
@@ -150,10 +150,10 @@ fn cpu() -> Duration {
 }
 
 async fn measure(name: &str, run: impl Future<Output = u64>) {
-    let (began, before) = (Instant::now(), cpu());
+    let (began, before) = (Instant::now(), cpu_time());
     let messages = run.await;
-    let (took, used) = (began.elapsed(), cpu() - before);
-    assert_eq!(messages, FRAMES * MESSAGES as u64);
+    let (took, used) = (began.elapsed(), cpu_time() - before);
+    assert_eq!(messages, FRAMES * BATCH_SIZE as u64);
     let nanos = used.as_nanos() / u128::from(messages);
     println!("{name:<8} {messages} messages, {nanos} ns of CPU each, {:.2} s", took.as_secs_f64());
 }

@@ -27,7 +27,7 @@ impl Admin {
     }
 
     /// Queries only this node. Returns the node's reason as the error if it does not answer.
-    pub async fn ask(&mut self, question: Question) -> Result<Vec<Answer>, String> {
+    pub async fn query(&mut self, question: Question) -> Result<Vec<Answer>, String> {
         let question = Some(NodeQuestion { question: Some(question) });
         let request = AskRequest { question, here: true, timeout_ms: 2000, ..AskRequest::default() };
         let mut parts = self.0.ask(request).await.map_err(|status| status.to_string())?.into_inner();

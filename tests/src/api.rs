@@ -41,12 +41,12 @@ pub struct Api {
 
 impl Api {
     #[must_use]
-    pub fn at(address: SocketAddr) -> Self {
+    pub fn new(address: SocketAddr) -> Self {
         Self { address, headers: Vec::new() }
     }
 
     #[must_use]
-    pub fn with(mut self, name: &str, value: &str) -> Self {
+    pub fn header(mut self, name: &str, value: &str) -> Self {
         self.headers.push((name.into(), value.into()));
         self
     }
@@ -75,11 +75,11 @@ impl Api {
         stream.write_all(request.as_bytes()).await.expect("a server that reads");
         let mut answer = String::new();
         stream.read_to_string(&mut answer).await.expect("an answer of text");
-        parse(&answer)
+        parse_reply(&answer)
     }
 }
 
-fn parse(answer: &str) -> Reply {
+fn parse_reply(answer: &str) -> Reply {
     let (head, text) = answer.split_once("\r\n\r\n").unwrap_or_else(|| panic!("no answer: {answer:?}"));
     let mut lines = head.lines();
     let status = lines.next().and_then(|line| line.split(' ').nth(1)?.parse().ok()).expect("a status");

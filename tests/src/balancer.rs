@@ -10,10 +10,10 @@ use tokio::process::{Child, Command};
 
 use crate::node::Node;
 use crate::ports;
-use crate::wait::{SOON, eventually};
+use crate::wait::{MAX_WAIT, eventually};
 
 /// The id of the node's listener for connections from the load balancer.
-pub const BALANCED: &str = "tcp:balanced";
+pub const LB_LISTENER: &str = "tcp:balanced";
 
 #[derive(Debug)]
 pub struct Balancer {
@@ -42,9 +42,9 @@ impl Balancer {
     }
 
     async fn haproxy_with(nodes: &[Node], change: impl Fn(String) -> String) -> Self {
-        let directory = directory();
+        let directory = temp_dir();
         let front = ports::free();
-        let config = example("haproxy.cfg", nodes, "bind :1883", &format!("bind {front}"));
+        let config = example_config("haproxy.cfg", nodes, "bind :1883", &format!("bind {front}"));
         // Runs health checks more often than the example does.
         let config = config.replace("inter 2s", "inter 100ms").replace("fastinter 500ms", "fastinter 50ms");
         std::fs::write(directory.path().join("haproxy.cfg"), change(config)).expect("a file");
@@ -53,9 +53,9 @@ impl Balancer {
 
     /// nginx with `config/nginx-stream.conf`, included in a minimal configuration.
     pub async fn nginx(nodes: &[Node]) -> Self {
-        let directory = directory();
+        let directory = temp_dir();
         let front = ports::free();
-        let config = example("nginx-stream.conf", nodes, "listen 1883", &format!("listen {front}"));
+        let config = example_config("nginx-stream.conf", nodes, "listen 1883", &format!("listen {front}"));
         std::fs::write(directory.path().join("nginx-stream.conf"), config).expect("a file");
         // A single process, so that killing it leaves none behind.
         let whole = "daemon off; master_process off; pid nginx.pid; error_log stderr;\n\
@@ -72,7 +72,7 @@ impl Balancer {
         let child = command.kill_on_drop(true).spawn();
         let child = child.unwrap_or_else(|error| panic!("{command:?}: {error}; tests/run installs it"));
         let mut balancer = Self { address, child, directory };
-        eventually(SOON, "the balancer listens", async || {
+        eventually(MAX_WAIT, "the balancer listens", async || {
             let ended = balancer.child.try_wait().expect("a child to ask");
             assert!(ended.is_none(), "{command:?} has ended\n{}", balancer.log());
             TcpStream::connect(address).await.map(drop).map_err(|error| error.to_string())
@@ -100,7 +100,7 @@ impl Drop for Balancer {
     }
 }
 
-fn directory() -> tempfile::TempDir {
+fn temp_dir() -> tempfile::TempDir {
     tempfile::Builder::new().prefix("brokerd-test").tempdir().expect("a directory")
 }
 
@@ -111,7 +111,7 @@ fn program(name: &str) -> Command {
 }
 
 /// The example `config/<name>` with the addresses of this test.
-fn example(name: &str, nodes: &[Node], front: &str, instead: &str) -> String {
+fn example_config(name: &str, nodes: &[Node], front: &str, instead: &str) -> String {
     let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../config").join(name);
     let mut text = std::fs::read_to_string(&path).unwrap_or_else(|error| panic!("{}: {error}", path.display()));
     let named = ["server b1 10.0.0.1:1884 port 8081", "server b2 10.0.0.2:1884 port 8081"];
@@ -125,7 +125,7 @@ fn example(name: &str, nodes: &[Node], front: &str, instead: &str) -> String {
     for (server, node) in servers.into_iter().zip(nodes) {
         let (words, _) = server.split_once("10.0.0.").expect("an address");
         let port = if is_checked { format!(" port {}", node.health().port()) } else { String::new() };
-        change(server, &format!("{words}{}{port}", node.listener(BALANCED)));
+        change(server, &format!("{words}{}{port}", node.listener(LB_LISTENER)));
     }
     text
 }

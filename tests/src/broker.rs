@@ -11,7 +11,7 @@ use crate::node::{Node, NodeOptions};
 pub struct Broker {
     address: SocketAddr,
     node: Option<Node>,
-    mark: String,
+    prefix: String,
 }
 
 impl Broker {
@@ -25,10 +25,10 @@ impl Broker {
         if let Ok(named) = std::env::var("BROKERD_TEST_BROKER") {
             let address = named.to_socket_addrs().ok().and_then(|mut found| found.next());
             let address = address.unwrap_or_else(|| panic!("BROKERD_TEST_BROKER={named} is no address"));
-            return Self { address, node: None, mark };
+            return Self { address, node: None, prefix: mark };
         }
-        let node = Node::start(NodeOptions::alone("n1")).await;
-        Self { address: node.mqtt(), node: Some(node), mark }
+        let node = Node::start(NodeOptions::single("n1")).await;
+        Self { address: node.mqtt(), node: Some(node), prefix: mark }
     }
 
     #[must_use]
@@ -38,8 +38,8 @@ impl Broker {
 
     /// A topic or client id that only this test uses.
     #[must_use]
-    pub fn own(&self, name: &str) -> String {
-        format!("{}-{name}", self.mark)
+    pub fn unique(&self, name: &str) -> String {
+        format!("{}-{name}", self.prefix)
     }
 
     /// `None` if the test runs against another broker.
@@ -51,13 +51,13 @@ impl Broker {
     /// 2.0 does on takeover and on a second CONNECT.
     #[track_caller]
     pub fn assert_reason(&self, given: Option<u8>, expected: Option<u8>, about: &str) {
-        let is_tolerable = self.is_foreign() && given.is_none();
+        let is_tolerable = self.is_external() && given.is_none();
         assert!(given == expected || is_tolerable, "{about}: closed with {given:02x?}, expected {expected:02x?}");
     }
 
     /// Whether this is an external broker, which may behave differently within the specification.
     #[must_use]
-    pub const fn is_foreign(&self) -> bool {
+    pub const fn is_external(&self) -> bool {
         self.node.is_none()
     }
 }

@@ -4,7 +4,7 @@ use std::path::PathBuf;
 use std::process::Command;
 
 /// Replaces `clock_gettime` of the C library, which all Rust programs call.
-const CODE: &str = r#"
+const SHIM_SOURCE: &str = r#"
 #define _GNU_SOURCE
 #include <stdio.h>
 #include <stdlib.h>
@@ -29,10 +29,10 @@ pub struct Clock {
 impl Clock {
     /// A clock that is off by this many seconds. Compiles the shim with `cc`, which Rust needs as its linker anyway.
     #[must_use]
-    pub fn off_by(seconds: i64) -> Self {
+    pub fn with_offset(seconds: i64) -> Self {
         let directory = tempfile::Builder::new().prefix("brokerd-clock").tempdir().expect("a directory");
         let clock = Self { directory };
-        std::fs::write(clock.path("clock.c"), CODE).expect("a file");
+        std::fs::write(clock.path("clock.c"), SHIM_SOURCE).expect("a file");
         let mut compile = Command::new("cc");
         compile.args(["-shared", "-fPIC", "-o"]).args([clock.path("clock.so"), clock.path("clock.c")]);
         assert!(compile.status().expect("cc runs").success(), "{compile:?}");

@@ -4,10 +4,10 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use crate::node::{Node, NodeOptions};
-use crate::wait::{SOON, eventually};
+use crate::wait::{MAX_WAIT, eventually};
 
 /// Timeout for the other nodes to declare a killed node down and to converge.
-pub const MEMBERSHIP: Duration = Duration::from_secs(30);
+pub const CONVERGE_TIMEOUT: Duration = Duration::from_secs(30);
 
 #[derive(Debug)]
 pub struct Cluster {
@@ -47,7 +47,7 @@ impl Cluster {
 }
 
 /// Name and state of every member, as this node sees them.
-pub async fn view(node: &Node) -> Result<BTreeMap<String, String>, String> {
+pub async fn member_states(node: &Node) -> Result<BTreeMap<String, String>, String> {
     let answer = node.ctl().run(&["cluster", "status"]).await;
     if answer.code != 0 {
         return Err(format!("exit code {}: {}", answer.code, answer.stderr));
@@ -60,8 +60,8 @@ pub async fn view(node: &Node) -> Result<BTreeMap<String, String>, String> {
 /// Waits until this node sees these members in these states. A member expected as `gone` may be absent.
 pub async fn wait_for_states(node: &Node, expected: &[(&str, &str)]) {
     let what = format!("{} sees {expected:?}", node.name());
-    eventually(MEMBERSHIP, &what, async || {
-        let seen = view(node).await?;
+    eventually(CONVERGE_TIMEOUT, &what, async || {
+        let seen = member_states(node).await?;
         let agrees = |(name, state): &(&str, &str)| match seen.get(*name) {
             Some(found) => found == state,
             None => *state == "gone",
@@ -80,7 +80,7 @@ pub async fn metric(node: &Node, name: &str) -> u64 {
 pub async fn wait_for_routes(node: &Node, mut expected: Vec<(String, String)>) {
     expected.sort();
     let what = format!("{} lists exactly the {} live routes", node.name(), expected.len());
-    eventually(SOON, &what, async || {
+    eventually(MAX_WAIT, &what, async || {
         let seen = routes(node).await?;
         if seen == expected { Ok(()) } else { Err(difference(&seen, &expected)) }
     })
@@ -100,9 +100,9 @@ pub async fn routes(node: &Node) -> Result<Vec<(String, String)>, String> {
 }
 
 /// Waits until this node has replicated the route tables: its route count for each member is as expected.
-pub async fn wait_for_copies(node: &Node, expected: &[(String, String)]) {
+pub async fn wait_for_route_sync(node: &Node, expected: &[(String, String)]) {
     let what = format!("{} holds a copy of the {} routes", node.name(), expected.len());
-    eventually(SOON, &what, async || {
+    eventually(MAX_WAIT, &what, async || {
         let members = node.ctl().run(&["cluster", "status"]).await.ok();
         let members = members["nodes"].as_array().cloned().unwrap_or_default();
         for member in &members {

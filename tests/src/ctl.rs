@@ -13,7 +13,7 @@ pub struct Ctl {
 }
 
 #[derive(Debug)]
-pub struct Answer {
+pub struct CtlOutput {
     /// The exit code, or -1 if the process was killed.
     pub code: i32,
     /// stdout as JSON, or `Null` unless it is exactly one document.
@@ -22,7 +22,7 @@ pub struct Answer {
     pub stderr: String,
 }
 
-impl Answer {
+impl CtlOutput {
     /// The JSON of a successful call. Panics if the call failed.
     #[track_caller]
     #[allow(clippy::must_use_candidate, reason = "often only that it succeeded matters")]
@@ -36,28 +36,28 @@ impl Answer {
 impl Ctl {
     /// The endpoint is `unix:PATH` or `HOST:PORT`.
     #[must_use]
-    pub fn at(endpoint: &str) -> Self {
+    pub fn new(endpoint: &str) -> Self {
         Self { endpoint: endpoint.to_owned() }
     }
 
     /// With `-o json`.
-    pub async fn run(&self, arguments: &[&str]) -> Answer {
-        self.run_as(&["-o", "json"], arguments).await
+    pub async fn run(&self, arguments: &[&str]) -> CtlOutput {
+        self.run_with_format(&["-o", "json"], arguments).await
     }
 
     /// With `-o table`.
-    pub async fn table(&self, arguments: &[&str]) -> Answer {
-        self.run_as(&["-o", "table"], arguments).await
+    pub async fn table(&self, arguments: &[&str]) -> CtlOutput {
+        self.run_with_format(&["-o", "table"], arguments).await
     }
 
-    async fn run_as(&self, output: &[&str], arguments: &[&str]) -> Answer {
+    async fn run_with_format(&self, output: &[&str], arguments: &[&str]) -> CtlOutput {
         let mut command = Command::new(binaries::brokerctl());
         command.args(["--endpoint", &self.endpoint]).args(output).args(arguments);
         command.stdin(Stdio::null()).kill_on_drop(true);
         let what = format!("an answer to brokerctl {arguments:?}");
-        let output = wait::within(3 * wait::SOON, &what, command.output()).await.expect("brokerctl runs");
+        let output = wait::within(3 * wait::MAX_WAIT, &what, command.output()).await.expect("brokerctl runs");
         let stdout = String::from_utf8_lossy(&output.stdout).into_owned();
-        Answer {
+        CtlOutput {
             code: output.status.code().unwrap_or(-1),
             json: serde_json::from_str(&stdout).unwrap_or(Value::Null),
             stderr: String::from_utf8_lossy(&output.stderr).into_owned(),

@@ -10,16 +10,16 @@ use crate::stores::Backend;
 
 /// A store for the nodes of one test. Deleted on drop.
 #[derive(Debug)]
-pub enum Replicated {
+pub enum ReplicatedStore {
     Redis(Box<Pair<redis::Server>>),
-    Watched(Box<Pair<Watched>>),
+    Sentinel(Box<Pair<Watched>>),
     /// PostgreSQL, with the name of the database.
     Postgres(Box<Pair<Postgres>>, String),
     /// MariaDB, with the name of the database.
     Mariadb(Box<Pair<Mariadb>>, String),
 }
 
-impl Replicated {
+impl ReplicatedStore {
     /// Starts a primary and a replica.
     ///
     /// # Panics
@@ -43,8 +43,8 @@ impl Replicated {
     }
 
     #[must_use]
-    pub fn watched() -> Self {
-        Self::Watched(Box::new(Pair::start()))
+    pub fn sentinel() -> Self {
+        Self::Sentinel(Box::new(Pair::start()))
     }
 
     /// Makes a node keep its sessions in this store, with a timeout of one second.
@@ -52,7 +52,7 @@ impl Replicated {
     pub fn options(&self, node: NodeOptions) -> NodeOptions {
         let (name, address, sql) = match self {
             Self::Redis(pair) => ("redis", format!("unix://{}", pair.socket().display()), None),
-            Self::Watched(pair) => ("redis", format!("unix://{}", pair.socket().display()), None),
+            Self::Sentinel(pair) => ("redis", format!("unix://{}", pair.socket().display()), None),
             Self::Postgres(pair, database) => {
                 ("postgres", pair.socket().display().to_string(), Some((database, pair.primary().0.user())))
             }
@@ -71,16 +71,16 @@ impl Replicated {
     pub fn fail_over(&mut self, demoted: Demoted) {
         match self {
             Self::Redis(pair) => pair.fail_over(demoted),
-            Self::Watched(pair) => pair.fail_over(demoted),
+            Self::Sentinel(pair) => pair.fail_over(demoted),
             Self::Postgres(pair, _) => pair.fail_over(demoted),
             Self::Mariadb(pair, _) => pair.fail_over(demoted),
         }
     }
 
-    pub fn renew(&mut self) {
+    pub fn add_replica(&mut self) {
         match self {
             Self::Redis(pair) => pair.renew(),
-            Self::Watched(pair) => pair.renew(),
+            Self::Sentinel(pair) => pair.renew(),
             Self::Postgres(pair, _) => pair.renew(),
             Self::Mariadb(pair, _) => pair.renew(),
         }

@@ -3,7 +3,7 @@
 use std::net::SocketAddr;
 use std::thread::JoinHandle;
 
-use brokerd::broker::{Broker, Given};
+use brokerd::broker::{Broker, StartOptions};
 use brokerd::config::{self, Machine, Sources};
 use tokio::sync::oneshot;
 use tokio_util::sync::CancellationToken;
@@ -11,7 +11,7 @@ use tokio_util::sync::CancellationToken;
 use crate::wait::soon;
 
 #[derive(Debug)]
-pub struct InProcess {
+pub struct InProcessNode {
     pub mqtt: SocketAddr,
     pub health: Option<SocketAddr>,
     pub admin: String,
@@ -20,8 +20,8 @@ pub struct InProcess {
     _directory: tempfile::TempDir,
 }
 
-impl InProcess {
-    pub async fn start(sets: &[&str], given: Given) -> Self {
+impl InProcessNode {
+    pub async fn start(sets: &[&str], given: StartOptions) -> Self {
         let directory = tempfile::Builder::new().prefix("brokerd-test").tempdir().expect("a directory");
         let at = directory.path().display();
         let own = [
@@ -52,7 +52,7 @@ impl InProcess {
     }
 }
 
-impl Drop for InProcess {
+impl Drop for InProcessNode {
     fn drop(&mut self) {
         self.stop.cancel();
         if let Some(thread) = self.thread.take() {

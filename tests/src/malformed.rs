@@ -1,13 +1,13 @@
 //! Packets that a broker must refuse, with the expected reason codes. Tests the codec's validation from outside.
 
 use crate::packet::{
-    self, Connect, Version, acknowledge, binary, frame, property_byte, property_four, property_text, property_two,
+    self, Connect, Version, acknowledge, binary, frame, property_byte, property_text, property_u16, property_u32,
     string, user_property, with_length,
 };
 
 #[derive(Clone, Debug)]
 pub struct Case {
-    pub what: String,
+    pub name: String,
     pub version: Version,
     pub bytes: Vec<u8>,
     /// Valid reason codes. If empty, the connection closes without one.
@@ -20,26 +20,26 @@ const PROTOCOL: u8 = 0x82;
 const EITHER: &[u8] = &[MALFORMED, PROTOCOL];
 
 #[derive(Debug)]
-struct Table {
+struct Cases {
     version: Version,
     cases: Vec<Case>,
 }
 
-impl Table {
-    const fn of(version: Version) -> Self {
+impl Cases {
+    const fn new(version: Version) -> Self {
         Self { version, cases: vec![] }
     }
 
     /// Adds a case. Versions before 5.0 close without a reason code.
     fn add(&mut self, what: &str, bytes: Vec<u8>, reasons: &[u8]) {
         let reasons = if self.version.has_properties() { reasons.to_vec() } else { vec![] };
-        self.cases.push(Case { what: format!("{:?}: {what}", self.version), version: self.version, bytes, reasons });
+        self.cases.push(Case { name: format!("{:?}: {what}", self.version), version: self.version, bytes, reasons });
     }
 
     /// Adds a case that must be refused with exactly this CONNACK code in any version.
-    fn refused(&mut self, what: &str, bytes: Vec<u8>, code: u8) {
+    fn add_refusal(&mut self, what: &str, bytes: Vec<u8>, code: u8) {
         let what = format!("{:?}: {what}", self.version);
-        self.cases.push(Case { what, version: self.version, bytes, reasons: vec![code] });
+        self.cases.push(Case { name: what, version: self.version, bytes, reasons: vec![code] });
     }
 
     /// A body with empty properties after `before`, if the version has properties.
@@ -53,23 +53,23 @@ impl Table {
 pub fn after_connect() -> Vec<Case> {
     let mut cases = vec![];
     for version in [Version::V311, Version::V5] {
-        let mut table = Table::of(version);
-        headers(&mut table);
-        publish(&mut table);
-        acknowledgements(&mut table);
-        subscribe(&mut table);
-        strings(&mut table);
+        let mut table = Cases::new(version);
+        add_header_cases(&mut table);
+        add_publish_cases(&mut table);
+        add_ack_cases(&mut table);
+        add_subscribe_cases(&mut table);
+        add_utf8_cases(&mut table);
         if version.has_properties() {
             publish_properties(&mut table);
             other_properties(&mut table);
-            reason_codes(&mut table);
+            add_reason_code_cases(&mut table);
         }
         cases.extend(table.cases);
     }
     cases
 }
 
-fn headers(table: &mut Table) {
+fn add_header_cases(table: &mut Cases) {
     table.add("type 0", vec![0x00, 0], EITHER);
     let auth = if table.version.has_properties() { EITHER } else { &[] };
     table.add("AUTH without a method agreed", vec![0xf0, 0], auth);
@@ -95,7 +95,7 @@ fn headers(table: &mut Table) {
     }
 }
 
-fn publish(table: &mut Table) {
+fn add_publish_cases(table: &mut Cases) {
     let body = |topic: &str, id: &[u8]| table.body(&[&string(topic)[..], id].concat(), b"x");
     let name: &[u8] = &[0x90, MALFORMED, PROTOCOL];
     let cases = [
@@ -116,7 +116,7 @@ fn publish(table: &mut Table) {
     }
 }
 
-fn acknowledgements(table: &mut Table) {
+fn add_ack_cases(table: &mut Cases) {
     for (name, first) in [("PUBACK", 0x40), ("PUBREC", 0x50), ("PUBREL", 0x62), ("PUBCOMP", 0x70)] {
         table.add(&format!("{name} with packet id 0"), acknowledge(first, 0), EITHER);
         table.add(&format!("{name} of one byte"), frame(first, &[1]), EITHER);
@@ -126,7 +126,7 @@ fn acknowledgements(table: &mut Table) {
     }
 }
 
-fn subscribe(table: &mut Table) {
+fn add_subscribe_cases(table: &mut Cases) {
     let with_id = |id: u8, after: &[u8]| table.body(&[0, id], after);
     let one = |filter: &str, options: u8| frame(0x82, &with_id(1, &[&string(filter)[..], &[options]].concat()));
     let mut cases = vec![
@@ -159,7 +159,7 @@ fn subscribe(table: &mut Table) {
     }
 }
 
-fn strings(table: &mut Table) {
+fn add_utf8_cases(table: &mut Cases) {
     let bad: [(&str, &[u8]); 5] = [
         ("U+0000", b"a\0b"),
         ("a surrogate", b"\xed\xa0\x80"),
@@ -177,22 +177,22 @@ fn strings(table: &mut Table) {
     }
 }
 
-fn publish_properties(table: &mut Table) {
+fn publish_properties(table: &mut Cases) {
     let publish = |properties: &[u8]| frame(0x30, &[&string("a")[..], &with_length(properties), b"x"].concat());
     let twice = |property: Vec<u8>| publish(&property.repeat(2));
     let cases: Vec<(&str, Vec<u8>, &[u8])> = vec![
         ("payload format 2", publish(&property_byte(0x01, 2)), EITHER),
         ("payload format twice", twice(property_byte(0x01, 1)), EITHER),
-        ("message expiry twice", twice(property_four(0x02, 9)), EITHER),
+        ("message expiry twice", twice(property_u32(0x02, 9)), EITHER),
         ("content type twice", twice(property_text(0x03, "t")), EITHER),
         ("response topic twice", twice(property_text(0x08, "t")), EITHER),
         ("correlation data twice", twice(property_text(0x09, "t")), EITHER),
-        ("topic alias twice", twice(property_two(0x23, 1)), EITHER),
-        ("topic alias 0", publish(&property_two(0x23, 0)), &[0x94, PROTOCOL]),
-        ("topic alias above the maximum", publish(&property_two(0x23, u16::MAX)), &[0x94]),
+        ("topic alias twice", twice(property_u16(0x23, 1)), EITHER),
+        ("topic alias 0", publish(&property_u16(0x23, 0)), &[0x94, PROTOCOL]),
+        ("topic alias above the maximum", publish(&property_u16(0x23, u16::MAX)), &[0x94]),
         ("response topic with a wildcard", publish(&property_text(0x08, "a/+")), &[PROTOCOL, MALFORMED, 0x90]),
         ("a subscription identifier from a client", publish(&[0x0b, 1]), EITHER),
-        ("a property of CONNECT", publish(&property_four(0x11, 1)), EITHER),
+        ("a property of CONNECT", publish(&property_u32(0x11, 1)), EITHER),
         ("an unknown property", publish(&[0x7f, 1]), EITHER),
         ("a property cut off by its section", publish(&[0x02, 0, 0]), EITHER),
         ("a user property with U+0000", publish(&user_property("a\0", "b")), EITHER),
@@ -203,18 +203,18 @@ fn publish_properties(table: &mut Table) {
     for (what, bytes, reasons) in cases {
         table.add(&format!("PUBLISH with {what}"), bytes, reasons);
     }
-    let unknown_alias = [&string("")[..], &with_length(&property_two(0x23, 3))].concat();
+    let unknown_alias = [&string("")[..], &with_length(&property_u16(0x23, 3))].concat();
     table.add("PUBLISH with an alias never set", frame(0x30, &unknown_alias), EITHER);
 }
 
-fn other_properties(table: &mut Table) {
+fn other_properties(table: &mut Cases) {
     let subscribe =
         |properties: &[u8]| frame(0x82, &[&[0, 1][..], &with_length(properties), &[0, 1, b'a', 0]].concat());
     table.add("SUBSCRIBE with subscription identifier 0", subscribe(&[0x0b, 0]), EITHER);
     table.add("SUBSCRIBE with two subscription identifiers", subscribe(&[0x0b, 1, 0x0b, 2]), EITHER);
     table.add("SUBSCRIBE with a property of PUBLISH", subscribe(&property_byte(0x01, 1)), EITHER);
     let disconnect = |properties: &[u8]| frame(0xe0, &[&[0][..], &with_length(properties)].concat());
-    table.add("DISCONNECT with session expiry twice", disconnect(&property_four(0x11, 0).repeat(2)), EITHER);
+    table.add("DISCONNECT with session expiry twice", disconnect(&property_u32(0x11, 0).repeat(2)), EITHER);
     table.add("DISCONNECT with a server reference", disconnect(&property_text(0x1c, "b")), EITHER);
     table.add("PUBACK with a property of PUBLISH", frame(0x40, &[0, 1, 0, 2, 1, 1]), EITHER);
     table.add("AUTH with a method never agreed", auth(0x18), &[PROTOCOL, 0x8c]);
@@ -224,7 +224,7 @@ fn auth(code: u8) -> Vec<u8> {
     frame(0xf0, &[&[code][..], &with_length(&property_text(0x15, "m"))].concat())
 }
 
-fn reason_codes(table: &mut Table) {
+fn add_reason_code_cases(table: &mut Cases) {
     for (name, first, code) in
         [("PUBACK", 0x40, 0x92), ("PUBREC", 0x50, 0x01), ("PUBREL", 0x62, 0x10), ("PUBCOMP", 0x70, 0x80)]
     {
@@ -239,13 +239,17 @@ fn reason_codes(table: &mut Table) {
 pub fn connect() -> Vec<Case> {
     let mut cases = vec![];
     for version in [Version::V311, Version::V5] {
-        let mut table = Table::of(version);
+        let mut table = Cases::new(version);
         connect_flags(&mut table);
         connect_strings(&mut table);
         if version.has_properties() {
             connect_properties(&mut table);
         } else {
-            table.refused("CONNECT of 3.1.1, no client id, kept session", Connect::v311("").persistent().encode(), 2);
+            table.add_refusal(
+                "CONNECT of 3.1.1, no client id, kept session",
+                Connect::v311("").persistent().encode(),
+                2,
+            );
         }
         cases.extend(table.cases);
     }
@@ -259,14 +263,14 @@ fn with_flags(version: Version, flags: u8, payload: &[u8]) -> Vec<u8> {
     frame(0x10, &[&string("MQTT")[..], &[level, flags, 0, 0], properties, payload].concat())
 }
 
-fn connect_flags(table: &mut Table) {
+fn connect_flags(table: &mut Cases) {
     let version = table.version;
     let id = string("bad");
     let mut named = Connect::new(version, "bad").encode();
     // The broker does not know the version yet, so it cannot answer.
     let flagged = [&[0x12], &named[1..]].concat();
     let what = format!("{version:?}: CONNECT with flags in its header");
-    table.cases.push(Case { what, version, bytes: flagged, reasons: vec![] });
+    table.cases.push(Case { name: what, version, bytes: flagged, reasons: vec![] });
     table.add("CONNECT with the reserved flag", with_flags(version, 0x03, &id), EITHER);
     table.add("CONNECT with will QoS but no will", with_flags(version, 0x0a, &id), EITHER);
     table.add("CONNECT with will retain but no will", with_flags(version, 0x22, &id), EITHER);
@@ -283,14 +287,14 @@ fn connect_flags(table: &mut Table) {
     }
     named[5] = b'X'; // MXTT
     table.cases.push(Case {
-        what: format!("{version:?}: CONNECT of another protocol"),
+        name: format!("{version:?}: CONNECT of another protocol"),
         version,
         bytes: named,
         reasons: vec![],
     });
 }
 
-fn connect_strings(table: &mut Table) {
+fn connect_strings(table: &mut Cases) {
     let version = table.version;
     table.add("CONNECT with U+0000 in its client id", with_flags(version, 2, &binary(b"a\0b")), &[MALFORMED, 0x85]);
     table.add(
@@ -305,21 +309,21 @@ fn connect_strings(table: &mut Table) {
     }
 }
 
-fn connect_properties(table: &mut Table) {
+fn connect_properties(table: &mut Cases) {
     let with = |property: Vec<u8>| Connect::v5("bad").property(property).encode();
     let twice = |property: Vec<u8>| with(property.repeat(2));
     let cases = [
-        ("receive maximum 0", with(property_two(0x21, 0))),
-        ("maximum packet size 0", with(property_four(0x27, 0))),
+        ("receive maximum 0", with(property_u16(0x21, 0))),
+        ("maximum packet size 0", with(property_u32(0x27, 0))),
         ("request problem information 2", with(property_byte(0x17, 2))),
         ("request response information 2", with(property_byte(0x19, 2))),
-        ("session expiry twice", twice(property_four(0x11, 1))),
-        ("receive maximum twice", twice(property_two(0x21, 1))),
-        ("maximum packet size twice", twice(property_four(0x27, 999))),
-        ("topic alias maximum twice", twice(property_two(0x22, 1))),
+        ("session expiry twice", twice(property_u32(0x11, 1))),
+        ("receive maximum twice", twice(property_u16(0x21, 1))),
+        ("maximum packet size twice", twice(property_u32(0x27, 999))),
+        ("topic alias maximum twice", twice(property_u16(0x22, 1))),
         ("request problem information twice", twice(property_byte(0x17, 1))),
         ("authentication data but no method", with(property_text(0x16, "d"))),
-        ("a property of PUBLISH", with(property_two(0x23, 1))),
+        ("a property of PUBLISH", with(property_u16(0x23, 1))),
         ("an unknown property", with(vec![0x7e, 0])),
         ("a property cut off by its section", with(vec![0x11, 0])),
     ];
@@ -327,6 +331,6 @@ fn connect_properties(table: &mut Table) {
         table.add(&format!("CONNECT with {what}"), bytes, EITHER);
     }
     let mut will = packet::Will::new("t", "m");
-    will.properties = property_four(0x18, 1).repeat(2);
+    will.properties = property_u32(0x18, 1).repeat(2);
     table.add("CONNECT with will delay twice", Connect::v5("bad").will(will).encode(), EITHER);
 }

@@ -8,7 +8,7 @@ use tokio::io::{AsyncBufReadExt, BufReader, Lines};
 use tokio::process::{Child, ChildStdout, Command};
 
 use crate::ports;
-use crate::wait::{SOON, eventually, soon};
+use crate::wait::{MAX_WAIT, eventually, soon};
 
 #[derive(Debug)]
 pub struct Server {
@@ -38,7 +38,7 @@ impl Server {
     }
 
     async fn wait_until_ready(&self) {
-        eventually(SOON, "mosquitto listens", async || {
+        eventually(MAX_WAIT, "mosquitto listens", async || {
             tokio::net::TcpStream::connect(self.address).await.map(drop).map_err(|error| error.to_string())
         })
         .await;
@@ -86,13 +86,13 @@ impl Subscriber {
         let mut child = command.spawn().expect("mosquitto_sub is installed");
         let stdout = child.stdout.take().expect("a pipe");
         let mut subscriber = Self { _child: child, lines: BufReader::new(stdout).lines() };
-        subscriber.line_with("received SUBACK").await;
-        subscriber.line_with("Subscribed").await;
+        subscriber.wait_for_line("received SUBACK").await;
+        subscriber.wait_for_line("Subscribed").await;
         subscriber
     }
 
     /// The next line that contains this text. Skips other lines, such as the program's log of packets.
-    pub async fn line_with(&mut self, text: &str) -> String {
+    pub async fn wait_for_line(&mut self, text: &str) -> String {
         soon(&format!("mosquitto_sub prints `{text}`"), async {
             loop {
                 let line = self.lines.next_line().await.expect("a line");

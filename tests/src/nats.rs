@@ -7,7 +7,7 @@ use tokio::net::TcpStream;
 use tokio::process::{Child, Command};
 
 use crate::ports;
-use crate::wait::{SOON, eventually};
+use crate::wait::{MAX_WAIT, eventually};
 
 #[derive(Debug)]
 pub struct Nats {
@@ -29,7 +29,7 @@ impl Nats {
         let path = format!("{}:/usr/sbin:/sbin", std::env::var("PATH").unwrap_or_default());
         command.env("PATH", path).arg("-c").arg(file).stdin(Stdio::null()).stderr(Stdio::null()).kill_on_drop(true);
         let process = command.spawn().expect("nats-server is installed");
-        eventually(SOON, "nats-server listens", async || {
+        eventually(MAX_WAIT, "nats-server listens", async || {
             TcpStream::connect(mqtt).await.map(drop).map_err(|error| error.to_string())
         })
         .await;

@@ -14,13 +14,13 @@ use tokio::sync::mpsc;
 
 use crate::clock::Clock;
 use crate::ctl::Ctl;
-use crate::startup::Reported;
+use crate::startup::StartupInfo;
 use crate::{binaries, ports, wait};
 
 pub const SECRET: &str = "a secret for tests, not for you";
 
 /// Timeout for the process to print `ready`. A joining node may wait `cluster.join_timeout` for unresponsive seeds.
-const START_DEADLINE: Duration = Duration::from_secs(40);
+const START_TIMEOUT: Duration = Duration::from_secs(40);
 
 #[derive(Clone, Debug)]
 pub struct NodeOptions {
@@ -35,8 +35,8 @@ pub struct NodeOptions {
     /// `listeners.tcp.default.bind`
     pub mqtt_bind: SocketAddr,
     /// `--config`
-    pub file: Option<PathBuf>,
-    pub sets: Vec<(String, String)>,
+    pub config_file: Option<PathBuf>,
+    pub settings: Vec<(String, String)>,
     pub environment: Vec<(String, String)>,
     /// A script that mounts file systems for this node only: see [`NodeOptions::with_mounts`].
     pub mounts: Option<String>,
@@ -47,7 +47,7 @@ pub struct NodeOptions {
 impl NodeOptions {
     /// A single node, on free ports.
     #[must_use]
-    pub fn alone(name: &str) -> Self {
+    pub fn single(name: &str) -> Self {
         let any = SocketAddr::from(([127, 0, 0, 1], 0));
         Self {
             name: name.into(),
@@ -55,8 +55,8 @@ impl NodeOptions {
             secret: None,
             cluster_bind: any,
             mqtt_bind: any,
-            file: None,
-            sets: vec![],
+            config_file: None,
+            settings: vec![],
             environment: vec![],
             mounts: None,
             network: None,
@@ -66,12 +66,12 @@ impl NodeOptions {
     /// A node that others can join, and that joins these seeds.
     #[must_use]
     pub fn clustered(name: &str, seeds: &[SocketAddr]) -> Self {
-        Self { seeds: seeds.to_vec(), secret: Some(SECRET.into()), ..Self::alone(name) }
+        Self { seeds: seeds.to_vec(), secret: Some(SECRET.into()), ..Self::single(name) }
     }
 
     #[must_use]
     pub fn set(mut self, key: &str, value: &str) -> Self {
-        self.sets.push((key.into(), value.into()));
+        self.settings.push((key.into(), value.into()));
         self
     }
 
@@ -85,7 +85,7 @@ impl NodeOptions {
     /// Runs this shell script in a new mount namespace before the node starts. `$DATA` is the node's data directory. No
     /// mount outlives the process. The node cannot start if [`mounts_are_allowed`] is false.
     #[must_use]
-    pub fn mounting(mut self, script: &str) -> Self {
+    pub fn with_mounts(mut self, script: &str) -> Self {
         self.mounts = Some(script.into());
         self
     }
@@ -106,7 +106,7 @@ impl NodeOptions {
     fn command(&self, directory: &Path) -> Command {
         let mut command = self.program(directory);
         command.args(["--node-name", &self.name]).envs(self.environment.iter().cloned());
-        if let Some(file) = &self.file {
+        if let Some(file) = &self.config_file {
             command.arg("--config").arg(file);
         }
         for seed in &self.seeds {
@@ -124,10 +124,10 @@ impl NodeOptions {
             set("cluster.bind", &self.cluster_bind.to_string());
             set("cluster.secret", secret);
         }
-        if has_unasked_replicas(self.sets.iter().map(|(key, _)| key)) {
+        if must_disable_replicas(self.settings.iter().map(|(key, _)| key)) {
             set("persistence.replicas", "0");
         }
-        for (key, value) in &self.sets {
+        for (key, value) in &self.settings {
             set(key, value);
         }
         command
@@ -136,7 +136,7 @@ impl NodeOptions {
 
 /// `tests/nightly` selects the disk store for tests that choose none. Such tests must not get replicas too, because
 /// replicas change how a cluster behaves. Each item of `settings` starts with its key.
-pub(crate) fn has_unasked_replicas<'a>(mut settings: impl Iterator<Item = &'a String>) -> bool {
+pub(crate) fn must_disable_replicas<'a>(mut settings: impl Iterator<Item = &'a String>) -> bool {
     std::env::var_os("BROKERD_PERSISTENCE__BACKEND").is_some()
         && !settings.any(|setting| setting.starts_with("persistence.backend"))
 }
@@ -163,7 +163,7 @@ pub struct Node {
     options: NodeOptions,
     directory: tempfile::TempDir,
     child: Option<Child>,
-    reported: Reported,
+    reported: StartupInfo,
     /// Reserves the TCP ports of the stopped process for its next start.
     reserved: Vec<tokio::net::TcpSocket>,
     /// Reserves the gossip port. A UDP port cannot be shared, so this socket is closed just before the start.
@@ -185,7 +185,7 @@ impl Node {
             options,
             directory,
             child: None,
-            reported: Reported::default(),
+            reported: StartupInfo::default(),
             reserved: vec![],
             reserved_udp: None,
         };
@@ -206,7 +206,7 @@ impl Node {
         self.reserved_udp = None;
         let child = command.spawn().unwrap_or_else(|error| panic!("{command:?}: {error}"));
         self.child = Some(child);
-        self.reported = Reported::default();
+        self.reported = StartupInfo::default();
     }
 
     pub async fn wait_until_ready(&mut self) {
@@ -217,10 +217,10 @@ impl Node {
         let copy = self.directory.path().join("stdout.log");
         std::thread::spawn(move || forward_lines(stdout, &copy, &line_tx));
         let what = format!("{} says `ready`", self.options.name);
-        let all = wait::within(START_DEADLINE, &what, async {
+        let all = wait::within(START_TIMEOUT, &what, async {
             while !self.reported.ready {
                 let Some(line) = line_rx.recv().await else { return false };
-                self.reported.read(&line);
+                self.reported.parse_line(&line);
             }
             true
         });
@@ -261,7 +261,7 @@ impl Node {
     }
 
     #[must_use]
-    pub const fn reported(&self) -> &Reported {
+    pub const fn reported(&self) -> &StartupInfo {
         &self.reported
     }
 
@@ -289,7 +289,7 @@ impl Node {
 
     #[must_use]
     pub fn ctl(&self) -> Ctl {
-        Ctl::at(&format!("unix:{}", self.admin_socket().display()))
+        Ctl::new(&format!("unix:{}", self.admin_socket().display()))
     }
 
     #[must_use]
@@ -312,13 +312,13 @@ impl Node {
     }
 
     #[must_use]
-    pub fn resident(&self) -> usize {
+    pub fn rss(&self) -> usize {
         self.memory("VmRSS:")
     }
 
     /// Resident bytes without file-backed pages, which the kernel maps and evicts unpredictably.
     #[must_use]
-    pub fn allocated(&self) -> usize {
+    pub fn anon_rss(&self) -> usize {
         self.memory("RssAnon:")
     }
 
@@ -330,12 +330,12 @@ impl Node {
     }
 
     /// Sends SIGHUP: the node reloads its configuration.
-    pub fn hang_up(&self) {
+    pub fn sighup(&self) {
         self.signal(Signal::HUP);
     }
 
     /// Sends SIGSTOP: the node keeps its sockets, but answers nothing.
-    pub fn stop(&self) {
+    pub fn pause(&self) {
         self.signal(Signal::STOP);
         // The threads run on until they notice the signal, and would read what a test sends next.
         let pid = Pid::from_child(self.child.as_ref().expect("a running node"));
@@ -343,7 +343,7 @@ impl Node {
         rustix::io::retry_on_intr(|| waitid(WaitId::Pid(pid), stopped)).expect("the state of our own child");
     }
 
-    pub fn cont(&self) {
+    pub fn resume(&self) {
         self.signal(Signal::CONT);
     }
 
@@ -374,7 +374,7 @@ impl Node {
     pub async fn wait_for_exit(&mut self) -> ExitStatus {
         let name = self.options.name.clone();
         let child = self.child.as_mut().expect("a running node");
-        wait::eventually(wait::SOON, &format!("{name} ends"), async || {
+        wait::eventually(wait::MAX_WAIT, &format!("{name} ends"), async || {
             let ended = child.try_wait().expect("a child to wait for");
             ended.ok_or_else(|| "it is running".to_owned())
         })
@@ -383,12 +383,12 @@ impl Node {
 
     /// Starts the node again with the same name, data and ports. Kills it first if it runs.
     pub async fn restart(&mut self) {
-        self.start_again();
+        self.respawn();
         self.wait_until_ready().await;
     }
 
     /// Like [`Self::restart`], but does not wait until the node is ready.
-    pub fn start_again(&mut self) {
+    pub fn respawn(&mut self) {
         self.options.mqtt_bind = self.mqtt();
         if let Some(cluster) = self.reported.cluster {
             self.options.cluster_bind = cluster;

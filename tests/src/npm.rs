@@ -16,7 +16,7 @@ pub async fn run(script: &str, arguments: &[&str]) {
 
 /// Like [`run`], for a script that drives Chromium. Each step has its own timeout, so the limit here only ends a hung
 /// script. `tests/nextest.toml` reserves a core for the test if its name ends with `in_browser`.
-pub async fn browse(script: &str, arguments: &[&str]) {
+pub async fn run_browser(script: &str, arguments: &[&str]) {
     if !Path::new(&std::env::var("CHROMIUM").unwrap_or_else(|_| "/usr/bin/chromium".to_owned())).exists() {
         return println!("SKIPPED: Chromium is missing");
     }

@@ -78,7 +78,7 @@ impl Connect {
     pub fn persistent(mut self) -> Self {
         self.clean = false;
         if self.version.has_properties() {
-            self.properties.extend(property_four(0x11, 3600));
+            self.properties.extend(property_u32(0x11, 3600));
         }
         self
     }
@@ -169,7 +169,7 @@ impl<'a> PublishOut<'a> {
     }
 
     #[must_use]
-    pub const fn again(mut self) -> Self {
+    pub const fn duplicate(mut self) -> Self {
         self.dup = true;
         self
     }
@@ -243,13 +243,13 @@ pub fn frame(first: u8, body: &[u8]) -> Vec<u8> {
 /// Prefixes the bytes with their length, as a variable byte integer.
 #[must_use]
 pub fn with_length(bytes: &[u8]) -> Vec<u8> {
-    let mut out = variable(bytes.len());
+    let mut out = varint(bytes.len());
     out.extend_from_slice(bytes);
     out
 }
 
 #[must_use]
-pub fn variable(mut value: usize) -> Vec<u8> {
+pub fn varint(mut value: usize) -> Vec<u8> {
     let mut out = vec![];
     loop {
         let low = (value & 0x7f) as u8;
@@ -279,12 +279,12 @@ pub fn property_byte(id: u8, value: u8) -> Vec<u8> {
 }
 
 #[must_use]
-pub fn property_two(id: u8, value: u16) -> Vec<u8> {
+pub fn property_u16(id: u8, value: u16) -> Vec<u8> {
     [&[id][..], &value.to_be_bytes()].concat()
 }
 
 #[must_use]
-pub fn property_four(id: u8, value: u32) -> Vec<u8> {
+pub fn property_u32(id: u8, value: u32) -> Vec<u8> {
     [&[id][..], &value.to_be_bytes()].concat()
 }
 

@@ -8,8 +8,8 @@ use std::sync::atomic::{AtomicU32, Ordering};
 use tokio::net::TcpSocket;
 
 /// The range lies below the kernel's ephemeral ports, so that no outgoing connection takes a chosen port.
-const FIRST: u32 = 16_384;
-const COUNT: u32 = 16_384;
+const FIRST_PORT: u32 = 16_384;
+const PORT_COUNT: u32 = 16_384;
 
 /// A loopback address that was free on TCP and UDP a moment ago. No two running tests get the same.
 ///
@@ -17,13 +17,13 @@ const COUNT: u32 = 16_384;
 /// If none is free.
 #[must_use]
 pub fn free() -> SocketAddr {
-    static TAKEN: AtomicU32 = AtomicU32::new(0);
+    static NEXT_OFFSET: AtomicU32 = AtomicU32::new(0);
     // Concurrent processes start at offsets that are far apart.
     let begin = std::process::id().wrapping_mul(2_654_435_761) >> 18;
     for _ in 0..1_000 {
-        let port = FIRST + (begin + TAKEN.fetch_add(1, Ordering::Relaxed)) % COUNT;
+        let port = FIRST_PORT + (begin + NEXT_OFFSET.fetch_add(1, Ordering::Relaxed)) % PORT_COUNT;
         let address = SocketAddr::from(([127, 0, 0, 1], u16::try_from(port).expect("a port")));
-        if claim(port) && TcpListener::bind(address).is_ok() && UdpSocket::bind(address).is_ok() {
+        if lock_port(port) && TcpListener::bind(address).is_ok() && UdpSocket::bind(address).is_ok() {
             return address;
         }
     }
@@ -31,7 +31,7 @@ pub fn free() -> SocketAddr {
 }
 
 /// Locks the port against other test processes by binding an abstract socket. The lock ends with this process.
-fn claim(port: u32) -> bool {
+fn lock_port(port: u32) -> bool {
     let name = unix::SocketAddr::from_abstract_name(format!("brokerd-test-port-{port}")).expect("a short name");
     UnixDatagram::bind_addr(&name).map(std::mem::forget).is_ok()
 }

@@ -10,18 +10,18 @@ use tokio::net::TcpStream;
 
 use crate::packet::{self, Connect, DISCONNECT, PINGREQ, PublishOut, Version};
 use crate::read::{self, Connack, Packet, Publish};
-use crate::wait::{SOON, soon, within};
+use crate::wait::{MAX_WAIT, soon, within};
 
 #[derive(Debug)]
 pub struct Raw {
     stream: TcpStream,
     version: Version,
-    bytes: Vec<u8>,
+    buffer: Vec<u8>,
     /// Packets that arrived while the client waited for another.
     inbox: VecDeque<Packet>,
     last_id: u16,
-    patience: Duration,
-    most: usize,
+    timeout: Duration,
+    max_size: usize,
     /// The Reason String of the last packet, or else its Server Reference.
     pub reason_string: Option<String>,
 }
@@ -31,29 +31,29 @@ impl Raw {
         let stream = soon("a TCP connection", TcpStream::connect(address)).await;
         let stream = stream.unwrap_or_else(|error| panic!("{address}: {error}"));
         stream.set_nodelay(true).expect("a socket option");
-        Self::over(stream, version)
+        Self::new(stream, version)
     }
 
     /// Like [`Self::open`], but `None` if nobody listens.
-    pub async fn open_if_there(address: SocketAddr, version: Version) -> Option<Self> {
+    pub async fn try_open(address: SocketAddr, version: Version) -> Option<Self> {
         let stream = soon("a TCP connection or a refusal", TcpStream::connect(address)).await.ok()?;
         stream.set_nodelay(true).expect("a socket option");
-        Some(Self::over(stream, version))
+        Some(Self::new(stream, version))
     }
 
-    fn over(stream: TcpStream, version: Version) -> Self {
+    fn new(stream: TcpStream, version: Version) -> Self {
         let (bytes, inbox) = (vec![], VecDeque::new());
-        let (patience, most, reason_string) = (SOON, usize::MAX, None);
-        Self { stream, version, bytes, inbox, last_id: 0, patience, most, reason_string }
+        let (patience, most, reason_string) = (MAX_WAIT, usize::MAX, None);
+        Self { stream, version, buffer: bytes, inbox, last_id: 0, timeout: patience, max_size: most, reason_string }
     }
 
     /// Connects. Panics unless the broker accepts.
     pub async fn connect(address: SocketAddr, connect: &Connect) -> Self {
-        Self::connect_with_answer(address, connect).await.0
+        Self::connect_with_ack(address, connect).await.0
     }
 
     /// Like [`Self::connect`], but also returns the CONNACK.
-    pub async fn connect_with_answer(address: SocketAddr, connect: &Connect) -> (Self, Connack) {
+    pub async fn connect_with_ack(address: SocketAddr, connect: &Connect) -> (Self, Connack) {
         let (client, connack) = Self::try_connect(address, connect).await;
         assert_eq!(connack.code, 0, "CONNECT of {} was refused", connect.client_id);
         (client, connack)
@@ -79,7 +79,7 @@ impl Raw {
         let socket = tokio::net::TcpSocket::new_v4().expect("a socket");
         socket.bind(from).expect("an address of this machine");
         let stream = soon("a TCP connection", socket.connect(address)).await.expect("a connection");
-        let mut client = Self::over(stream, connect.version);
+        let mut client = Self::new(stream, connect.version);
         client.send(&connect.encode()).await;
         let Packet::Connack(connack) = client.expect().await else { panic!("not a CONNACK") };
         (client, connack)
@@ -92,32 +92,32 @@ impl Raw {
 
     /// Sets another timeout, such as for acknowledgements that wait until a node is declared down.
     #[must_use]
-    pub const fn patient(mut self, patience: Duration) -> Self {
-        self.patience = patience;
+    pub const fn timeout(mut self, patience: Duration) -> Self {
+        self.timeout = patience;
         self
     }
 
     /// Makes any later packet that is larger than this fail the test.
     #[must_use]
-    pub const fn at_most(mut self, bytes: u32) -> Self {
-        self.most = bytes as usize;
+    pub const fn max_packet_size(mut self, bytes: u32) -> Self {
+        self.max_size = bytes as usize;
         self
     }
 
     /// Writes raw bytes. Ignores errors, because reading shows whether the broker has closed.
     pub async fn send(&mut self, bytes: &[u8]) {
-        let _ = within(self.patience, "room in the socket", self.stream.write_all(bytes)).await;
+        let _ = within(self.timeout, "room in the socket", self.stream.write_all(bytes)).await;
     }
 
     /// Writes raw bytes. Returns whether the broker has sent data or closed the connection. Consumes no input.
-    pub async fn send_until_answered(&mut self, bytes: &[u8]) -> bool {
+    pub async fn send_and_peek(&mut self, bytes: &[u8]) -> bool {
         self.send(bytes).await;
         let mut peeked = [0];
         let is_there = tokio::time::timeout(Duration::ZERO, self.stream.peek(&mut peeked)).await;
         is_there.is_ok()
     }
 
-    pub async fn next_or_end(&mut self) -> Option<Packet> {
+    pub async fn next_packet(&mut self) -> Option<Packet> {
         if let Some(packet) = self.inbox.pop_front() {
             return Some(packet);
         }
@@ -128,25 +128,29 @@ impl Raw {
     pub fn expect(&mut self) -> impl Future<Output = Packet> + '_ {
         let caller = std::panic::Location::caller();
         async move {
-            let packet = self.next_or_end().await;
+            let packet = self.next_packet().await;
             packet.unwrap_or_else(|| panic!("the connection ended, a packet was expected at {caller}"))
         }
     }
 
     async fn read(&mut self) -> Option<Packet> {
         loop {
-            match read::explained(&self.bytes, self.version) {
+            match read::packet_with_reason(&self.buffer, self.version) {
                 Ok(Some((packet, length, reason_string))) => {
-                    assert!(length <= self.most, "the broker sent {length} bytes, at most {}: {packet:?}", self.most);
-                    self.bytes.drain(..length);
+                    assert!(
+                        length <= self.max_size,
+                        "the broker sent {length} bytes, at most {}: {packet:?}",
+                        self.max_size
+                    );
+                    self.buffer.drain(..length);
                     self.reason_string = reason_string;
                     return Some(packet);
                 }
                 Ok(None) => {}
                 Err(why) => panic!("the broker sent {why}"),
             }
-            let reading = self.stream.read_buf(&mut self.bytes);
-            let read = within(self.patience, "a packet or the end of the connection", reading).await;
+            let reading = self.stream.read_buf(&mut self.buffer);
+            let read = within(self.timeout, "a packet or the end of the connection", reading).await;
             // A reset counts as a close: the broker closed the socket with unread input.
             if read.unwrap_or(0) == 0 {
                 return None;
@@ -189,7 +193,7 @@ impl Raw {
 
     pub async fn publish(&mut self, topic: &str, payload: &[u8], qos: u8) {
         let id = self.new_id();
-        self.exchange(PublishOut::new(topic, payload, qos, id)).await;
+        self.publish_packet(PublishOut::new(topic, payload, qos, id)).await;
     }
 
     /// Publishes at QoS 1, and returns the reason code of the PUBACK.
@@ -220,11 +224,11 @@ impl Raw {
 
     pub async fn publish_retained(&mut self, topic: &str, payload: &[u8], qos: u8) {
         let id = self.new_id();
-        self.exchange(PublishOut::new(topic, payload, qos, id).retained()).await;
+        self.publish_packet(PublishOut::new(topic, payload, qos, id).retained()).await;
     }
 
     /// Sends a PUBLISH, and completes the exchange of its QoS.
-    pub async fn exchange(&mut self, publish: PublishOut<'_>) {
+    pub async fn publish_packet(&mut self, publish: PublishOut<'_>) {
         let id = publish.id;
         self.send(&publish.encode(self.version)).await;
         if publish.qos == 1 {
@@ -254,7 +258,7 @@ impl Raw {
     pub fn receive(&mut self) -> impl Future<Output = Publish> + '_ {
         let caller = std::panic::Location::caller();
         async move {
-            let publish = match self.next_or_end().await {
+            let publish = match self.next_packet().await {
                 Some(Packet::Publish(publish)) => publish,
                 other => panic!("a PUBLISH was expected at {caller}, this came: {other:?}"),
             };
@@ -277,18 +281,18 @@ impl Raw {
     }
 
     /// Sends a PINGREQ, and returns all packets that arrive before the PINGRESP.
-    pub async fn fence(&mut self) -> Vec<Packet> {
+    pub async fn ping(&mut self) -> Vec<Packet> {
         self.send(PINGREQ).await;
         self.wait_for("PINGRESP", |packet| *packet == Packet::Pingresp).await;
         self.inbox.drain(..).collect()
     }
 
     /// Pings the broker. Returns `None` if the connection is open, or else the DISCONNECT reason code, if any.
-    pub async fn fence_or_close(&mut self) -> Option<Option<u8>> {
+    pub async fn ping_or_close(&mut self) -> Option<Option<u8>> {
         self.send(PINGREQ).await;
         let mut reason = None;
         loop {
-            match self.next_or_end().await {
+            match self.next_packet().await {
                 Some(Packet::Pingresp) => return None,
                 Some(Packet::Disconnect(code)) => reason = Some(code),
                 Some(_) => {}
@@ -302,7 +306,7 @@ impl Raw {
     pub fn expect_silence(&mut self) -> impl Future<Output = ()> + '_ {
         let caller = std::panic::Location::caller();
         async move {
-            let came = self.fence().await;
+            let came = self.ping().await;
             assert!(came.is_empty(), "nothing was expected at {caller}, this came: {came:?}");
         }
     }
@@ -311,7 +315,7 @@ impl Raw {
     /// packets.
     pub async fn expect_close(&mut self) -> Option<u8> {
         let mut reason = None;
-        while let Some(packet) = self.next_or_end().await {
+        while let Some(packet) = self.next_packet().await {
             reason = match packet {
                 Packet::Disconnect(code) => Some(code),
                 Packet::Connack(connack) => Some(connack.code),
@@ -328,7 +332,7 @@ impl Raw {
     }
 
     /// Closes the socket without DISCONNECT.
-    pub fn abandon(self) {
+    pub fn abort(self) {
         drop(self.stream);
     }
 }

@@ -83,23 +83,23 @@ impl Properties {
 
 /// The packet at the start of `bytes` and its length, or `None` if it is incomplete.
 pub fn packet(bytes: &[u8], version: Version) -> Result<Option<(Packet, usize)>, String> {
-    Ok(explained(bytes, version)?.map(|(packet, length, _)| (packet, length)))
+    Ok(packet_with_reason(bytes, version)?.map(|(packet, length, _)| (packet, length)))
 }
 
 /// Like [`packet`], with the packet's Reason String, or else its Server Reference.
-pub fn explained(bytes: &[u8], version: Version) -> Result<Option<(Packet, usize, Option<String>)>, String> {
+pub fn packet_with_reason(bytes: &[u8], version: Version) -> Result<Option<(Packet, usize, Option<String>)>, String> {
     let Some(&first) = bytes.first() else { return Ok(None) };
-    let mut cursor = Cursor { bytes, at: 1, reason: None };
-    let Some(length) = cursor.length()? else {
+    let mut cursor = Cursor { bytes, pos: 1, reason: None };
+    let Some(length) = cursor.varint()? else {
         return Ok(None);
     };
-    let end = cursor.at + length;
+    let end = cursor.pos + length;
     if bytes.len() < end {
         return Ok(None);
     }
-    let mut body = Cursor { bytes: &bytes[cursor.at..end], at: 0, reason: None };
+    let mut body = Cursor { bytes: &bytes[cursor.pos..end], pos: 0, reason: None };
     let packet = body.packet(first, version).map_err(|why| format!("{why} in {:02x?}", &bytes[..end.min(200)]))?;
-    if body.at != body.bytes.len() {
+    if body.pos != body.bytes.len() {
         return Err(format!("bytes after the end of {packet:?}"));
     }
     codes::check(&packet, version)?;
@@ -108,15 +108,15 @@ pub fn explained(bytes: &[u8], version: Version) -> Result<Option<(Packet, usize
 
 struct Cursor<'a> {
     bytes: &'a [u8],
-    at: usize,
+    pos: usize,
     /// The Reason String found so far, or else the Server Reference.
     reason: Option<String>,
 }
 
 impl<'a> Cursor<'a> {
     fn take(&mut self, count: usize) -> Result<&'a [u8], String> {
-        let taken = self.bytes.get(self.at..self.at + count).ok_or("a packet that ends too early")?;
-        self.at += count;
+        let taken = self.bytes.get(self.pos..self.pos + count).ok_or("a packet that ends too early")?;
+        self.pos += count;
         Ok(taken)
     }
 
@@ -124,41 +124,41 @@ impl<'a> Cursor<'a> {
         Ok(self.take(1)?[0])
     }
 
-    fn two(&mut self) -> Result<u16, String> {
+    fn read_u16(&mut self) -> Result<u16, String> {
         let taken = self.take(2)?;
         Ok(u16::from_be_bytes([taken[0], taken[1]]))
     }
 
-    fn four(&mut self) -> Result<u32, String> {
-        Ok(u32::from(self.two()?) << 16 | u32::from(self.two()?))
+    fn read_u32(&mut self) -> Result<u32, String> {
+        Ok(u32::from(self.read_u16()?) << 16 | u32::from(self.read_u16()?))
     }
 
-    fn data(&mut self) -> Result<Vec<u8>, String> {
-        let length = self.two()?;
+    fn binary(&mut self) -> Result<Vec<u8>, String> {
+        let length = self.read_u16()?;
         Ok(self.take(length.into())?.to_vec())
     }
 
     fn text(&mut self) -> Result<String, String> {
-        String::from_utf8(self.data()?).map_err(|_| "a string that is not UTF-8".to_owned())
+        String::from_utf8(self.binary()?).map_err(|_| "a string that is not UTF-8".to_owned())
     }
 
     fn rest(&mut self) -> Vec<u8> {
-        let rest = self.bytes[self.at..].to_vec();
-        self.at = self.bytes.len();
+        let rest = self.bytes[self.pos..].to_vec();
+        self.pos = self.bytes.len();
         rest
     }
 
     fn is_at_end(&self) -> bool {
-        self.at == self.bytes.len()
+        self.pos == self.bytes.len()
     }
 
-    fn length(&mut self) -> Result<Option<usize>, String> {
+    fn varint(&mut self) -> Result<Option<usize>, String> {
         let mut value = 0;
         for shift in [0, 7, 14, 21] {
-            let Some(&byte) = self.bytes.get(self.at) else {
+            let Some(&byte) = self.bytes.get(self.pos) else {
                 return Ok(None);
             };
-            self.at += 1;
+            self.pos += 1;
             value |= usize::from(byte & 0x7f) << shift;
             if byte & 0x80 == 0 {
                 return Ok(Some(value));
@@ -206,7 +206,7 @@ impl<'a> Cursor<'a> {
     fn publish(&mut self, first: u8, version: Version) -> Result<Packet, String> {
         let qos = first >> 1 & 3;
         let topic = self.text()?;
-        let id = if qos > 0 { self.two()? } else { 0 };
+        let id = if qos > 0 { self.read_u16()? } else { 0 };
         if qos == 3 || (qos > 0 && id == 0) || (qos == 0 && first & 8 != 0) {
             return Err(format!("PUBLISH with QoS {qos}, id {id}, first byte {first:#04x}"));
         }
@@ -217,7 +217,7 @@ impl<'a> Cursor<'a> {
     }
 
     fn acknowledgement(&mut self, version: Version) -> Result<(u16, u8), String> {
-        let id = self.two()?;
+        let id = self.read_u16()?;
         if self.is_at_end() {
             return Ok((id, 0));
         }
@@ -226,15 +226,15 @@ impl<'a> Cursor<'a> {
         }
         let code = self.byte()?;
         if !self.is_at_end() {
-            self.explanation()?;
+            self.reason_properties()?;
         }
         Ok((id, code))
     }
 
     fn codes(&mut self, version: Version) -> Result<(u16, Vec<u8>), String> {
-        let id = self.two()?;
+        let id = self.read_u16()?;
         if version.has_properties() {
-            self.explanation()?;
+            self.reason_properties()?;
         }
         Ok((id, self.rest()))
     }
@@ -245,21 +245,21 @@ impl<'a> Cursor<'a> {
         }
         let code = self.byte()?;
         if !self.is_at_end() {
-            self.explanation()?;
+            self.reason_properties()?;
         }
         Ok(Packet::Disconnect(code))
     }
 
     /// An acknowledgement or a DISCONNECT may contain only Reason String, Server Reference and User Property.
-    fn explanation(&mut self) -> Result<(), String> {
+    fn reason_properties(&mut self) -> Result<(), String> {
         let properties = self.properties()?;
         let stray = properties.0.iter().find(|(id, _)| ![0x1c, 0x1f, 0x26].contains(id));
         stray.map_or(Ok(()), |stray| Err(format!("property {stray:02x?}")))
     }
 
     fn properties(&mut self) -> Result<Properties, String> {
-        let length = self.length()?.ok_or("a property length that is cut off")?;
-        let mut section = Cursor { bytes: self.take(length)?, at: 0, reason: None };
+        let length = self.varint()?.ok_or("a property length that is cut off")?;
+        let mut section = Cursor { bytes: self.take(length)?, pos: 0, reason: None };
         let mut properties = vec![];
         while !section.is_at_end() {
             let id = section.byte()?;
@@ -273,10 +273,10 @@ impl<'a> Cursor<'a> {
     fn value(&mut self, id: u8) -> Result<Value, String> {
         Ok(match id {
             0x01 | 0x17 | 0x19 | 0x24 | 0x25 | 0x28..=0x2a => Value::Number(self.byte()?.into()),
-            0x13 | 0x21..=0x23 => Value::Number(self.two()?.into()),
-            0x02 | 0x11 | 0x18 | 0x27 => Value::Number(self.four()?),
-            0x0b => Value::Number(self.length()?.ok_or("a cut off identifier")? as u32),
-            0x03 | 0x08 | 0x09 | 0x12 | 0x15 | 0x16 | 0x1a | 0x1c | 0x1f => Value::Bytes(self.data()?),
+            0x13 | 0x21..=0x23 => Value::Number(self.read_u16()?.into()),
+            0x02 | 0x11 | 0x18 | 0x27 => Value::Number(self.read_u32()?),
+            0x0b => Value::Number(self.varint()?.ok_or("a cut off identifier")? as u32),
+            0x03 | 0x08 | 0x09 | 0x12 | 0x15 | 0x16 | 0x1a | 0x1c | 0x1f => Value::Bytes(self.binary()?),
             0x26 => Value::Pair(self.text()?, self.text()?),
             _ => return Err(format!("property {id:#04x}")),
         })

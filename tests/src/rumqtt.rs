@@ -9,7 +9,7 @@ use tokio::task::JoinHandle;
 use crate::wait::soon;
 
 #[derive(Debug, PartialEq, Eq)]
-pub enum Seen {
+pub enum ClientEvent {
     Connected {
         session_present: bool,
     },
@@ -25,36 +25,36 @@ pub enum Seen {
 }
 
 #[derive(Debug)]
-pub struct V4 {
+pub struct ClientV4 {
     pub client: AsyncClient,
     events: Events,
 }
 
 #[derive(Debug)]
-pub struct V5 {
+pub struct ClientV5 {
     pub client: v5::AsyncClient,
     events: Events,
 }
 
 #[derive(Debug)]
 struct Events {
-    seen_rx: mpsc::Receiver<Seen>,
-    turning: JoinHandle<()>,
+    event_rx: mpsc::Receiver<ClientEvent>,
+    task: JoinHandle<()>,
 }
 
 impl Drop for Events {
     fn drop(&mut self) {
-        self.turning.abort();
+        self.task.abort();
     }
 }
 
 impl Events {
-    async fn next(&mut self) -> Seen {
-        soon("rumqttc reports something", self.seen_rx.recv()).await.expect("the event loop has ended")
+    async fn next(&mut self) -> ClientEvent {
+        soon("rumqttc reports something", self.event_rx.recv()).await.expect("the event loop has ended")
     }
 }
 
-impl V4 {
+impl ClientV4 {
     pub async fn connect(broker: SocketAddr, id: &str, clean: bool) -> (Self, bool) {
         let mut options = MqttOptions::new(id, broker.ip().to_string(), broker.port());
         options.set_clean_session(clean);
@@ -65,29 +65,29 @@ impl V4 {
             loop {
                 let polled = event_loop.poll().await;
                 let is_end = polled.is_err();
-                let seen = polled.map_or_else(|error| Some(Seen::Failed(error.to_string())), seen_v4);
+                let seen = polled.map_or_else(|error| Some(ClientEvent::Failed(error.to_string())), convert_v4);
                 let Some(seen) = seen else { continue };
                 if seen_tx.send(seen).await.is_err() || is_end {
                     return;
                 }
             }
         });
-        let mut events = Events { seen_rx, turning };
-        let session_present = connected(&events.next().await);
+        let mut events = Events { event_rx: seen_rx, task: turning };
+        let session_present = expect_connack(&events.next().await);
         (Self { client, events }, session_present)
     }
 
     pub async fn subscribe(&mut self, filter: &str, qos: QoS) {
         self.client.subscribe(filter, qos).await.expect("a running event loop");
-        assert_eq!(self.events.next().await, Seen::Subscribed);
+        assert_eq!(self.events.next().await, ClientEvent::Subscribed);
     }
 
-    pub async fn next(&mut self) -> Seen {
+    pub async fn next(&mut self) -> ClientEvent {
         self.events.next().await
     }
 }
 
-impl V5 {
+impl ClientV5 {
     /// Connects. A session that is not clean is kept for an hour.
     pub async fn connect(broker: SocketAddr, id: &str, clean: bool) -> (Self, bool) {
         let mut options = v5::MqttOptions::new(id, broker.ip().to_string(), broker.port());
@@ -99,58 +99,58 @@ impl V5 {
             loop {
                 let polled = event_loop.poll().await;
                 let is_end = polled.is_err();
-                let seen = polled.map_or_else(|error| Some(Seen::Failed(error.to_string())), seen_v5);
+                let seen = polled.map_or_else(|error| Some(ClientEvent::Failed(error.to_string())), convert_v5);
                 let Some(seen) = seen else { continue };
                 if seen_tx.send(seen).await.is_err() || is_end {
                     return;
                 }
             }
         });
-        let mut events = Events { seen_rx, turning };
-        let session_present = connected(&events.next().await);
+        let mut events = Events { event_rx: seen_rx, task: turning };
+        let session_present = expect_connack(&events.next().await);
         (Self { client, events }, session_present)
     }
 
     pub async fn subscribe(&mut self, filter: &str, qos: v5::mqttbytes::QoS) {
         self.client.subscribe(filter, qos).await.expect("a running event loop");
-        assert_eq!(self.events.next().await, Seen::Subscribed);
+        assert_eq!(self.events.next().await, ClientEvent::Subscribed);
     }
 
-    pub async fn next(&mut self) -> Seen {
+    pub async fn next(&mut self) -> ClientEvent {
         self.events.next().await
     }
 }
 
-fn connected(seen: &Seen) -> bool {
+fn expect_connack(seen: &ClientEvent) -> bool {
     match seen {
-        Seen::Connected { session_present } => *session_present,
+        ClientEvent::Connected { session_present } => *session_present,
         other => panic!("a CONNACK was expected, this came: {other:?}"),
     }
 }
 
-fn seen_v4(event: Event) -> Option<Seen> {
+fn convert_v4(event: Event) -> Option<ClientEvent> {
     let Event::Incoming(packet) = event else { return None };
     Some(match packet {
-        Packet::ConnAck(connack) => Seen::Connected { session_present: connack.session_present },
-        Packet::SubAck(_) => Seen::Subscribed,
-        Packet::PubAck(_) => Seen::Acknowledged,
-        Packet::PubComp(_) => Seen::Completed,
-        Packet::Publish(publish) => Seen::Message { topic: publish.topic, payload: publish.payload.to_vec() },
+        Packet::ConnAck(connack) => ClientEvent::Connected { session_present: connack.session_present },
+        Packet::SubAck(_) => ClientEvent::Subscribed,
+        Packet::PubAck(_) => ClientEvent::Acknowledged,
+        Packet::PubComp(_) => ClientEvent::Completed,
+        Packet::Publish(publish) => ClientEvent::Message { topic: publish.topic, payload: publish.payload.to_vec() },
         _ => return None,
     })
 }
 
-fn seen_v5(event: v5::Event) -> Option<Seen> {
+fn convert_v5(event: v5::Event) -> Option<ClientEvent> {
     use v5::mqttbytes::v5::Packet;
     let v5::Event::Incoming(packet) = event else {
         return None;
     };
     Some(match packet {
-        Packet::ConnAck(connack) => Seen::Connected { session_present: connack.session_present },
-        Packet::SubAck(_) => Seen::Subscribed,
-        Packet::PubAck(_) => Seen::Acknowledged,
-        Packet::PubComp(_) => Seen::Completed,
-        Packet::Publish(publish) => Seen::Message {
+        Packet::ConnAck(connack) => ClientEvent::Connected { session_present: connack.session_present },
+        Packet::SubAck(_) => ClientEvent::Subscribed,
+        Packet::PubAck(_) => ClientEvent::Acknowledged,
+        Packet::PubComp(_) => ClientEvent::Completed,
+        Packet::Publish(publish) => ClientEvent::Message {
             topic: String::from_utf8(publish.topic.to_vec()).expect("a topic of UTF-8"),
             payload: publish.payload.to_vec(),
         },

@@ -6,7 +6,7 @@ use ring::digest::{SHA256, digest};
 use ring::{hmac, pbkdf2};
 
 #[must_use]
-pub fn first(name: &str) -> String {
+pub fn client_first(name: &str) -> String {
     format!("n,,n={},r=fyko+d2lbbFgONRv9qkxdawL", name.replace('=', "=3D").replace(',', "=2C"))
 }
 
@@ -15,7 +15,7 @@ pub fn first(name: &str) -> String {
 /// # Panics
 /// If `question` is not a challenge.
 #[must_use]
-pub fn answer(name: &str, password: &str, question: &str) -> (String, String) {
+pub fn client_final(name: &str, password: &str, question: &str) -> (String, String) {
     let part = |name: &str| question.split(',').find_map(|part| part.strip_prefix(name)).expect("a part is missing");
     let (nonce, salt) = (part("r="), BASE64.decode(part("s=")).expect("a salt"));
     let mut salted = [0; 32];
@@ -24,7 +24,7 @@ pub fn answer(name: &str, password: &str, question: &str) -> (String, String) {
     let sign = |key: &[u8], text: &[u8]| hmac::sign(&hmac::Key::new(hmac::HMAC_SHA256, key), text).as_ref().to_vec();
     let client = sign(&salted, b"Client Key");
     let last = format!("c=biws,r={nonce}");
-    let message = format!("{},{question},{last}", &first(name)[3..]);
+    let message = format!("{},{question},{last}", &client_first(name)[3..]);
     let signature = sign(digest(&SHA256, &client).as_ref(), message.as_bytes());
     let proof: Vec<u8> = client.iter().zip(signature).map(|(key, signature)| key ^ signature).collect();
     let expected = sign(&sign(&salted, b"Server Key"), message.as_bytes());

@@ -4,13 +4,13 @@ use std::time::{SystemTime, UNIX_EPOCH};
 
 /// A small generator (splitmix64). Good enough for tests, but not for secrets.
 #[derive(Clone, Debug)]
-pub struct Seeded(u64);
+pub struct Rng(u64);
 
-impl Seeded {
+impl Rng {
     /// Takes the seed from `BROKERD_TEST_SEED`, which `tests/run` sets. Under plain `cargo test`, chooses a new one.
     /// Prints it, so that a failure can be repeated.
     #[must_use]
-    pub fn announce(subject: &str) -> Self {
+    pub fn from_env(subject: &str) -> Self {
         let chosen = std::env::var("BROKERD_TEST_SEED").ok();
         let chosen =
             chosen.map(|text| text.parse().unwrap_or_else(|_| panic!("BROKERD_TEST_SEED={text} is no number")));
@@ -23,19 +23,19 @@ impl Seeded {
     }
 
     #[must_use]
-    pub const fn from(seed: u64) -> Self {
+    pub const fn new(seed: u64) -> Self {
         Self(seed)
     }
 
     /// The seed, as long as nothing has been drawn.
     #[must_use]
-    pub const fn first(&self) -> u64 {
+    pub const fn seed(&self) -> u64 {
         self.0
     }
 
     /// A separate generator for a task that runs concurrently.
     #[must_use]
-    pub const fn child(&mut self) -> Self {
+    pub const fn fork(&mut self) -> Self {
         Self(self.next())
     }
 

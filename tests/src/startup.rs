@@ -4,7 +4,7 @@ use std::net::SocketAddr;
 use std::path::PathBuf;
 
 #[derive(Clone, Debug, Default)]
-pub struct Reported {
+pub struct StartupInfo {
     /// MQTT listeners, as `("tcp:default", address)`.
     pub listeners: Vec<(String, SocketAddr)>,
     pub cluster: Option<SocketAddr>,
@@ -15,7 +15,7 @@ pub struct Reported {
     pub ready: bool,
 }
 
-impl Reported {
+impl StartupInfo {
     /// Reads one line. Ignores lines of other kinds.
     ///
     /// ```text
@@ -24,7 +24,7 @@ impl Reported {
     /// admin listening on unix:/run/user/1000/brokerd/admin.sock
     /// ready
     /// ```
-    pub fn read(&mut self, line: &str) {
+    pub fn parse_line(&mut self, line: &str) {
         let line = line.trim();
         if line == "ready" {
             self.ready = true;
@@ -61,14 +61,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_lines_of_a_start_are_understood() {
-        let mut reported = Reported::default();
-        reported.read("node n1 of cluster default");
-        reported.read("mqtt tcp:default listening on 127.0.0.1:41234");
-        reported.read("cluster default listening on 127.0.0.1:7946 (gossip and peers)");
-        reported.read("admin listening on unix:/tmp/x/admin.sock");
+    fn startup_lines_are_parsed() {
+        let mut reported = StartupInfo::default();
+        reported.parse_line("node n1 of cluster default");
+        reported.parse_line("mqtt tcp:default listening on 127.0.0.1:41234");
+        reported.parse_line("cluster default listening on 127.0.0.1:7946 (gossip and peers)");
+        reported.parse_line("admin listening on unix:/tmp/x/admin.sock");
         assert!(!reported.ready);
-        reported.read("ready");
+        reported.parse_line("ready");
         assert!(reported.ready);
         assert_eq!(reported.mqtt(), Some(([127, 0, 0, 1], 41234).into()));
         assert_eq!(reported.cluster, Some(([127, 0, 0, 1], 7946).into()));

@@ -78,7 +78,7 @@ impl StoreServer {
     }
 
     /// Sends SIGSTOP to all processes of the server.
-    pub fn stop(&self) {
+    pub fn pause(&self) {
         match &self.server {
             Server::None => {}
             Server::Redis(server) => server.stop(),
@@ -86,7 +86,7 @@ impl StoreServer {
         }
     }
 
-    pub fn cont(&self) {
+    pub fn resume(&self) {
         match &self.server {
             Server::None => {}
             Server::Redis(server) => server.go_on(),
@@ -103,7 +103,7 @@ impl StoreServer {
     }
 
     /// Starts the server again with its data, and waits until it answers.
-    pub fn start_again(&mut self) {
+    pub fn restart(&mut self) {
         match &mut self.server {
             Server::None => {}
             Server::Redis(server) => server.start_again(),

@@ -29,7 +29,7 @@ impl Default for Tokens {
 impl Tokens {
     /// Makes a node accept these tokens, and enables its built-in user database.
     #[must_use]
-    pub fn trusted_by(&self, options: NodeOptions) -> NodeOptions {
+    pub fn configure(&self, options: NodeOptions) -> NodeOptions {
         let options = options.set("auth.identities", "true").set("auth.sources", "jwt,identities");
         let options = options.set("auth.jwt.issuer", "https://id");
         options.set("auth.jwt.audience", "mqtt").set("auth.jwt.secret_file", &self.secret_file())
@@ -37,7 +37,7 @@ impl Tokens {
 
     /// The section of a configuration file that accepts these tokens.
     #[must_use]
-    pub fn section(&self) -> String {
+    pub fn config_section(&self) -> String {
         format!("[auth.jwt]\nissuer = 'https://id'\naudience = 'mqtt'\nsecret_file = '{}'\n", self.secret_file())
     }
 
@@ -47,7 +47,7 @@ impl Tokens {
 
     /// A token that is valid for an hour, issued this many seconds from now. `None` omits the `iat` claim.
     #[must_use]
-    pub fn of(&self, user: &str, issued: Option<i64>) -> String {
+    pub fn issue(&self, user: &str, issued: Option<i64>) -> String {
         let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_secs();
         let mut claims = json!({ "iss": "https://id", "aud": "mqtt", "sub": user, "exp": now + 3600 });
         if let Some(issued) = issued {

@@ -8,16 +8,16 @@ use argon2::{Algorithm, Argon2, Params, PasswordHasher, Version};
 use crate::node::NodeOptions;
 
 /// Argon2 memory in KiB and passes, for a fast password check.
-const CHEAP: (u32, u32) = (8, 1);
+const FAST_PARAMS: (u32, u32) = (8, 1);
 /// Argon2 parameters for a password check that takes about a second of CPU time.
-const SLOW: (u32, u32) = (64 * 1024, 16);
+const SLOW_PARAMS: (u32, u32) = (64 * 1024, 16);
 
 #[derive(Debug)]
-pub struct Files {
+pub struct AuthFiles {
     directory: tempfile::TempDir,
 }
 
-impl Files {
+impl AuthFiles {
     /// The users' passwords are their names.
     #[must_use]
     pub fn new(users: &[&str], rules: &str) -> Self {
@@ -28,12 +28,12 @@ impl Files {
     }
 
     pub fn write_users(&self, users: &[&str]) {
-        self.write_password_file(&users.iter().map(|name| line(name, CHEAP)).collect::<String>());
+        self.write_password_file(&users.iter().map(|name| password_line(name, FAST_PARAMS)).collect::<String>());
     }
 
     /// Adds a user whose password takes about a second to check.
     pub fn add_slow_user(&self, name: &str) {
-        let text = std::fs::read_to_string(self.passwords()).expect("a file") + &line(name, SLOW);
+        let text = std::fs::read_to_string(self.passwords()).expect("a file") + &password_line(name, SLOW_PARAMS);
         self.write_password_file(&text);
     }
 
@@ -61,13 +61,13 @@ impl Files {
 
     #[must_use]
     pub fn node(&self) -> NodeOptions {
-        NodeOptions::alone("n1")
+        NodeOptions::single("n1")
             .set("auth.password_file", &self.passwords().display().to_string())
             .set("auth.acl_file", &self.rules().display().to_string())
     }
 }
 
-fn line(name: &str, (memory, passes): (u32, u32)) -> String {
+fn password_line(name: &str, (memory, passes): (u32, u32)) -> String {
     let params = Params::new(memory, passes, 1, None).expect("parameters that argon2id has");
     let argon2 = Argon2::new(Algorithm::Argon2id, Version::V0x13, params);
     let hash: PasswordHash = argon2.hash_password(name.as_bytes()).expect("a hash");

@@ -4,7 +4,7 @@ use std::future::Future;
 use std::time::{Duration, Instant};
 
 /// Timeout for events that should happen at once, with a margin for a busy machine.
-pub const SOON: Duration = Duration::from_secs(20);
+pub const MAX_WAIT: Duration = Duration::from_secs(20);
 
 /// Most polls start brokerctl, so a long wait polls less often and leaves the CPU to the nodes.
 const MIN_INTERVAL: Duration = Duration::from_millis(20);
@@ -27,7 +27,7 @@ pub async fn eventually<T>(deadline: Duration, what: &str, mut ask: impl AsyncFn
 
 /// Waits for a future, but at most [`MAX_WAIT`].
 pub async fn soon<T>(what: &str, future: impl Future<Output = T>) -> T {
-    within(SOON, what, future).await
+    within(MAX_WAIT, what, future).await
 }
 
 pub async fn within<T>(deadline: Duration, what: &str, future: impl Future<Output = T>) -> T {
@@ -41,7 +41,7 @@ pub async fn within<T>(deadline: Duration, what: &str, future: impl Future<Outpu
 ///
 /// # Panics
 /// If one of them panics.
-pub async fn all_of<F: Future<Output: Send> + Send + 'static>(all: impl Iterator<Item = F>) -> Vec<F::Output> {
+pub async fn spawn_all<F: Future<Output: Send> + Send + 'static>(all: impl Iterator<Item = F>) -> Vec<F::Output> {
     let tasks: Vec<_> = all.map(tokio::spawn).collect();
     let mut answers = Vec::new();
     for task in tasks {

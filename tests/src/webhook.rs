@@ -14,7 +14,7 @@ pub struct Webhook {
     listener: TcpListener,
     address: SocketAddr,
     stream: Option<TcpStream>,
-    patience: std::time::Duration,
+    timeout: std::time::Duration,
 }
 
 /// A request of the bridge.
@@ -49,7 +49,7 @@ impl Recorder {
             while let Ok((mut stream, _)) = listener.accept().await {
                 let sender = sender.clone();
                 tokio::spawn(async move {
-                    while let Some(request) = read(&mut stream).await {
+                    while let Some(request) = read_request(&mut stream).await {
                         let status = status(&request);
                         if status == 200 && sender.send(request).await.is_err() {
                             return;
@@ -70,7 +70,7 @@ impl Recorder {
 
     /// The next request that got 200.
     pub async fn next(&mut self) -> Request {
-        within(crate::wait::SOON * 3, "an accepted request", self.accepted.recv()).await.expect("a running server")
+        within(crate::wait::MAX_WAIT * 3, "an accepted request", self.accepted.recv()).await.expect("a running server")
     }
 }
 
@@ -78,13 +78,13 @@ impl Webhook {
     pub async fn start() -> Self {
         let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
         let address = listener.local_addr().expect("an address");
-        Self { listener, address, stream: None, patience: crate::wait::SOON }
+        Self { listener, address, stream: None, timeout: crate::wait::MAX_WAIT }
     }
 
     /// Sets another timeout for requests, such as for a node that restarts.
     #[must_use]
-    pub fn patient(self, patience: std::time::Duration) -> Self {
-        Self { patience, ..self }
+    pub fn timeout(self, patience: std::time::Duration) -> Self {
+        Self { timeout: patience, ..self }
     }
 
     #[must_use]
@@ -94,14 +94,14 @@ impl Webhook {
 
     /// Waits for the next request, on the last connection or on a new one.
     pub async fn request(&mut self) -> Request {
-        within(self.patience, "a request of the bridge", async {
+        within(self.timeout, "a request of the bridge", async {
             loop {
                 let Some(stream) = &mut self.stream else {
                     self.stream = Some(self.listener.accept().await.expect("a connection").0);
                     continue;
                 };
                 tokio::select! {
-                    request = read(stream) => match request {
+                    request = read_request(stream) => match request {
                         Some(request) => return request,
                         None => self.stream = None,
                     },
@@ -119,11 +119,11 @@ impl Webhook {
             if !request.messages.is_empty() {
                 return request.messages;
             }
-            self.answer(200).await;
+            self.respond(200).await;
         }
     }
 
-    pub async fn answer(&mut self, status: u16) {
+    pub async fn respond(&mut self, status: u16) {
         self.send(format!("HTTP/1.1 {status} Answer\r\ncontent-length: 0\r\n\r\n").as_bytes()).await;
     }
 
@@ -133,12 +133,12 @@ impl Webhook {
         }
     }
 
-    pub fn hang_up(&mut self) {
+    pub fn disconnect(&mut self) {
         self.stream = None;
     }
 }
 
-async fn read(stream: &mut TcpStream) -> Option<Request> {
+async fn read_request(stream: &mut TcpStream) -> Option<Request> {
     let mut bytes = Vec::new();
     loop {
         if let Some(end) = bytes.windows(4).position(|window| window == b"\r\n\r\n") {

@@ -73,11 +73,11 @@ impl Client {
                 Err(error) => return Err(error),
             };
             if self.input.is_empty() {
-                let used = packets(&scratch[..read], &mut self.out, each)?;
+                let used = dispatch_packets(&scratch[..read], &mut self.out, each)?;
                 self.input.extend_from_slice(&scratch[used..read]);
             } else {
                 self.input.extend_from_slice(&scratch[..read]);
-                let used = packets(&self.input, &mut self.out, each)?;
+                let used = dispatch_packets(&self.input, &mut self.out, each)?;
                 self.input.drain(..used);
             }
             // With edge triggers, the end of the stream causes its own event, unless it arrived with these bytes.
@@ -94,7 +94,7 @@ fn is_not_ready(error: &Error) -> bool {
 }
 
 /// Passes complete packets on and returns their total length.
-fn packets(bytes: &[u8], out: &mut Vec<u8>, each: &mut impl FnMut(Packet<'_>, &mut Vec<u8>)) -> Result<usize> {
+fn dispatch_packets(bytes: &[u8], out: &mut Vec<u8>, each: &mut impl FnMut(Packet<'_>, &mut Vec<u8>)) -> Result<usize> {
     let mut at = 0;
     while let Some((start, end)) = frame(&bytes[at..]).map_err(Error::other)? {
         each(Packet { first: bytes[at], body: &bytes[at + start..at + end] }, out);

@@ -3,30 +3,30 @@
 use std::collections::{HashSet, VecDeque};
 use std::time::Duration;
 
-use super::dial::{Dial, Keep};
-use super::figures::Durations;
+use super::dial::{Dialer, SessionMode};
 use super::fleet::{Event, Fleet};
-use super::place::Place;
+use super::histogram::Durations;
 use super::process::now;
 use super::scenario::subscriptions::acknowledge;
+use super::target::Target;
 use super::template::{Stamp, topic};
 use super::wire::{self, Packet};
 use crate::failure::Failure;
 
 /// In nanoseconds.
-const PAUSE: u64 = 200_000_000;
+const RETRY_DELAY: u64 = 200_000_000;
 /// CONNECT is sent only after all connections of a turn are open, and brokers do not wait long for it.
-const AT_ONCE: usize = 128;
+const MAX_OPENS_PER_TURN: usize = 128;
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Which {
+pub(crate) struct DeviceRange {
     pub(crate) first: u32,
     pub(crate) step: u32,
     pub(crate) count: usize,
 }
 
-impl Which {
+impl DeviceRange {
     const fn number(self, at: usize) -> u32 {
         self.first + self.step * at as u32
     }
@@ -34,7 +34,7 @@ impl Which {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Phase {
-    Away,
+    Offline,
     Connecting,
     Subscribing,
     Ready,
@@ -47,62 +47,62 @@ struct Device {
     /// When the phase began.
     since: u64,
     /// When the connection broke, or 0 before the first one.
-    lost: u64,
+    lost_at: u64,
 }
 
 pub(crate) struct Devices {
-    dial: Dial,
+    dial: Dialer,
     name: String,
-    which: Which,
-    keep: Keep,
+    range: DeviceRange,
+    keep: SessionMode,
     window: usize,
-    patience: u64,
+    timeout: u64,
     devices: Vec<Device>,
     /// Offline devices, each with the time of its next attempt.
-    away: VecDeque<(u64, usize)>,
-    under_way: usize,
-    looked: u64,
+    offline: VecDeque<(u64, usize)>,
+    connecting: usize,
+    last_sweep: u64,
     pub(crate) ready: usize,
     /// When all devices were ready for the first time.
-    pub(crate) complete: Option<u64>,
+    pub(crate) all_ready_at: Option<u64>,
     pub(crate) failed: u64,
     pub(crate) broken: u64,
     /// Reconnects that did not find their persistent session.
     pub(crate) lost_sessions: u64,
     /// The stamps of received commands. The timestamp distinguishes two runs of `bench pub`.
     pub(crate) commands: HashSet<(u64, u32, u32)>,
-    pub(crate) repeated: u64,
+    pub(crate) duplicates: u64,
     pub(crate) suback: Durations,
     /// From the intended time of sending to the arrival.
     pub(crate) command: Durations,
     /// From the end of a connection until the device is subscribed again.
-    pub(crate) back: Durations,
+    pub(crate) reconnect: Durations,
 }
 
 impl Devices {
-    pub(crate) fn new(place: &Place, which: Which, keep: Keep, window: usize) -> Self {
-        let device = Device { phase: Phase::Away, attempts: 0, since: 0, lost: 0 };
+    pub(crate) fn new(place: &Target, which: DeviceRange, keep: SessionMode, window: usize) -> Self {
+        let device = Device { phase: Phase::Offline, attempts: 0, since: 0, lost_at: 0 };
         Self {
             dial: place.any.clone(),
             name: place.name.clone(),
-            which,
+            range: which,
             keep,
             window,
-            patience: place.patience.as_nanos() as u64,
+            timeout: place.timeout.as_nanos() as u64,
             devices: vec![device; which.count],
-            away: (0..which.count).map(|at| (0, at)).collect(),
-            under_way: 0,
-            looked: 0,
+            offline: (0..which.count).map(|at| (0, at)).collect(),
+            connecting: 0,
+            last_sweep: 0,
             ready: 0,
-            complete: None,
+            all_ready_at: None,
             failed: 0,
             broken: 0,
             lost_sessions: 0,
             commands: HashSet::new(),
-            repeated: 0,
+            duplicates: 0,
             suback: Durations::new(),
             command: Durations::new(),
-            back: Durations::new(),
+            reconnect: Durations::new(),
         }
     }
 
@@ -110,68 +110,69 @@ impl Devices {
     pub(crate) fn turn(&mut self, fleet: &mut Fleet) -> Result<(), Failure> {
         let time = now();
         // Devices of a node that has failed all return at the same time.
-        let most = if self.complete.is_some() { usize::MAX } else { self.window }.min(self.under_way + AT_ONCE);
-        while self.under_way < most
-            && let Some((_, at)) = self.away.pop_front_if(|(due, _)| *due <= time)
+        let most = if self.all_ready_at.is_some() { usize::MAX } else { self.window }
+            .min(self.connecting + MAX_OPENS_PER_TURN);
+        while self.connecting < most
+            && let Some((_, at)) = self.offline.pop_front_if(|(due, _)| *due <= time)
         {
             self.open(fleet, at)?;
         }
         let turned = fleet.turn(POLL_INTERVAL, &mut |at, event, out| match event {
-            Event::Packet(packet) => self.take(at, packet, out),
-            Event::Closed(_) => self.closed(at),
+            Event::Packet(packet) => self.handle_packet(at, packet, out),
+            Event::Closed(_) => self.handle_close(at),
         });
         turned.map_err(|error| Failure::Failed(format!("epoll: {error}")))?;
-        if time.saturating_sub(self.looked) > self.patience / 4 {
-            self.looked = time;
-            self.give_up(fleet, time);
+        if time.saturating_sub(self.last_sweep) > self.timeout / 4 {
+            self.last_sweep = time;
+            self.close_timed_out(fleet, time);
         }
         Ok(())
     }
 
     fn open(&mut self, fleet: &mut Fleet, at: usize) -> Result<(), Failure> {
-        let (targets, number) = (self.dial.targets.len(), self.which.number(at));
+        let (targets, number) = (self.dial.targets.len(), self.range.number(at));
         let device = &mut self.devices[at];
         // Devices of one target go to different ones after it has failed.
         let stride = 1 + at / targets % (targets - 1).max(1);
         let moved = if device.attempts == 0 { 0 } else { at + device.attempts as usize * stride };
         let target = (number as usize + moved) % targets;
         (device.phase, device.since, device.attempts) = (Phase::Connecting, now(), device.attempts + 1);
-        self.under_way += 1;
+        self.connecting += 1;
         let client = self.dial.open(at / targets * targets + target, &topic(&self.name, number), self.keep);
         match client {
             Ok(client) => {
                 let added = fleet.add(at, client);
                 added.map_err(|error| Failure::Failed(format!("a connection cannot be watched: {error}")))
             }
-            Err(Failure::Unreachable(_)) if device.lost > 0 => {
-                self.closed(at); // its node may be down
+            Err(Failure::Unreachable(_)) if device.lost_at > 0 => {
+                self.handle_close(at); // its node may be down
                 Ok(())
             }
             Err(failure) => Err(failure),
         }
     }
 
-    fn take(&mut self, at: usize, packet: Packet<'_>, out: &mut Vec<u8>) {
+    fn handle_packet(&mut self, at: usize, packet: Packet<'_>, out: &mut Vec<u8>) {
         let (version, time) = (self.dial.version, now());
         let device = &mut self.devices[at];
-        let expects_session = self.keep == Keep::Session && device.lost > 0;
+        let expects_session = self.keep == SessionMode::Persistent && device.lost_at > 0;
         match (packet.kind(), device.phase) {
-            (2, Phase::Connecting) if expects_session && packet.has_session() => self.note_ready(at, time),
+            (2, Phase::Connecting) if expects_session && packet.has_session() => self.mark_ready(at, time),
             (2, Phase::Connecting) if packet.reason() == 0 => {
                 self.lost_sessions += u64::from(expects_session);
                 (device.phase, device.since) = (Phase::Subscribing, time);
-                wire::subscribe(out, version, 1, &[topic(&self.name, self.which.number(at))], 1);
+                wire::subscribe(out, version, 1, &[topic(&self.name, self.range.number(at))], 1);
             }
-            (9, Phase::Subscribing) if packet.refused(version) == Some(0) => {
+            (9, Phase::Subscribing) if packet.refused_count(version) == Some(0) => {
                 self.suback.record(time.saturating_sub(device.since));
-                self.note_ready(at, time);
+                self.mark_ready(at, time);
             }
             (3, _) => {
                 if let Some(stamp) = packet.publish(version).and_then(|publish| Stamp::read(publish.payload)) {
                     if self.commands.insert((stamp.time, stamp.publisher, stamp.sequence)) {
                         self.command.record(time.saturating_sub(stamp.time));
                     } else {
-                        self.repeated += 1;
+                        self.duplicates += 1;
                     }
                 }
                 acknowledge(packet, version, out);
@@ -180,41 +181,41 @@ impl Devices {
         }
     }
 
-    fn note_ready(&mut self, at: usize, time: u64) {
+    fn mark_ready(&mut self, at: usize, time: u64) {
         let device = &mut self.devices[at];
-        if device.lost > 0 {
-            self.back.record(time.saturating_sub(device.lost));
+        if device.lost_at > 0 {
+            self.reconnect.record(time.saturating_sub(device.lost_at));
         }
         device.phase = Phase::Ready;
-        self.under_way -= 1;
+        self.connecting -= 1;
         self.ready += 1;
         if self.ready == self.devices.len() {
-            self.complete.get_or_insert(time);
+            self.all_ready_at.get_or_insert(time);
         }
     }
 
-    fn closed(&mut self, at: usize) {
+    fn handle_close(&mut self, at: usize) {
         let (device, time) = (&mut self.devices[at], now());
         if device.phase == Phase::Ready {
             self.ready -= 1;
             self.broken += 1;
-            device.lost = time;
-            self.away.push_front((0, at));
+            device.lost_at = time;
+            self.offline.push_front((0, at));
         } else {
-            self.under_way -= 1;
+            self.connecting -= 1;
             self.failed += 1;
-            self.away.push_back((time + PAUSE, at));
+            self.offline.push_back((time + RETRY_DELAY, at));
         }
-        device.phase = Phase::Away;
+        device.phase = Phase::Offline;
     }
 
-    fn give_up(&mut self, fleet: &mut Fleet, time: u64) {
+    fn close_timed_out(&mut self, fleet: &mut Fleet, time: u64) {
         for at in 0..self.devices.len() {
             let device = self.devices[at];
             let waits = matches!(device.phase, Phase::Connecting | Phase::Subscribing);
-            if waits && time.saturating_sub(device.since) > self.patience {
+            if waits && time.saturating_sub(device.since) > self.timeout {
                 fleet.close(at);
-                self.closed(at);
+                self.handle_close(at);
             }
         }
     }

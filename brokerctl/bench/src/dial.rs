@@ -16,10 +16,10 @@ use super::wire;
 use crate::failure::Failure;
 
 /// Connections for each source address on loopback. The kernel has about 28,000 ports for each.
-const PER_ADDRESS: usize = 20_000;
+const MAX_PER_SOURCE: usize = 20_000;
 
 #[derive(Clone, Debug)]
-pub(crate) struct Dial {
+pub(crate) struct Dialer {
     pub(crate) targets: Vec<SocketAddr>,
     /// Source addresses, used in turn. If empty, the kernel chooses, and many connections to loopback use several
     /// addresses.
@@ -28,24 +28,24 @@ pub(crate) struct Dial {
     /// In seconds; 0 disables it.
     pub(crate) keep_alive: u16,
     pub(crate) login: Option<(String, Vec<u8>)>,
-    pub(crate) tls: Option<Secure>,
+    pub(crate) tls: Option<TlsOptions>,
 }
 
 #[derive(Clone, Debug)]
-pub(crate) struct Secure {
+pub(crate) struct TlsOptions {
     pub(crate) config: Arc<ClientConfig>,
     pub(crate) name: ServerName<'static>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Keep {
+pub(crate) enum SessionMode {
     /// Also discards an earlier session.
-    Nothing,
-    Session,
+    Clean,
+    Persistent,
 }
 
-impl Dial {
-    pub(crate) fn open(&self, number: usize, id: &str, keep: Keep) -> Result<Client, Failure> {
+impl Dialer {
+    pub(crate) fn open(&self, number: usize, id: &str, keep: SessionMode) -> Result<Client, Failure> {
         let target = self.targets[number % self.targets.len()];
         let to = |error: std::io::Error| Failure::Unreachable(format!("{target}: {}", explain(&error)));
         let socket =
@@ -60,7 +60,7 @@ impl Dial {
         }
         let mut first = Vec::with_capacity(64);
         let login = self.login.as_ref().map(|(name, password)| (name.as_str(), password.as_slice()));
-        let (clean, keep) = (keep == Keep::Nothing, keep == Keep::Session);
+        let (clean, keep) = (keep == SessionMode::Clean, keep == SessionMode::Persistent);
         wire::connect(
             &mut first,
             wire::Connect { version: self.version, id, clean, keep, keep_alive: self.keep_alive, login },
@@ -68,7 +68,7 @@ impl Dial {
         let stream = socket.into();
         let link = match &self.tls {
             None => Link::Plain(stream),
-            Some(Secure { config, name }) => {
+            Some(TlsOptions { config, name }) => {
                 let session = rustls::ClientConnection::new(Arc::clone(config), name.clone());
                 Link::Tls(Box::new(Tls {
                     stream,
@@ -84,8 +84,8 @@ impl Dial {
             return Some(self.sources[number / self.targets.len() % self.sources.len()]);
         }
         let IpAddr::V4(address) = target.ip() else { return None };
-        (address.is_loopback() && number >= PER_ADDRESS)
-            .then(|| IpAddr::V4(Ipv4Addr::new(127, 0, 0, 1 + (number / PER_ADDRESS % 250) as u8)))
+        (address.is_loopback() && number >= MAX_PER_SOURCE)
+            .then(|| IpAddr::V4(Ipv4Addr::new(127, 0, 0, 1 + (number / MAX_PER_SOURCE % 250) as u8)))
     }
 }
 
@@ -99,24 +99,29 @@ fn explain(error: &std::io::Error) -> String {
 
 pub(crate) fn resolve(name: &str) -> Result<SocketAddr, Failure> {
     let found = name.to_socket_addrs().map_err(|error| Failure::Usage(format!("{name}: {error}")))?;
-    one_of(&found.collect::<Vec<_>>()).ok_or_else(|| Failure::Usage(format!("{name}: no address")))
+    first_reachable(&found.collect::<Vec<_>>()).ok_or_else(|| Failure::Usage(format!("{name}: no address")))
 }
 
 /// The first address that accepts a connection. `localhost` has two, and few brokers listen on both.
-fn one_of(addresses: &[SocketAddr]) -> Option<SocketAddr> {
-    const TRY: Duration = Duration::from_secs(1);
-    let answers = |address: &&SocketAddr| addresses.len() == 1 || TcpStream::connect_timeout(address, TRY).is_ok();
+fn first_reachable(addresses: &[SocketAddr]) -> Option<SocketAddr> {
+    const TIMEOUT: Duration = Duration::from_secs(1);
+    let answers = |address: &&SocketAddr| addresses.len() == 1 || TcpStream::connect_timeout(address, TIMEOUT).is_ok();
     addresses.iter().find(answers).or_else(|| addresses.first()).copied()
 }
 
 /// Trusts the certificates in `ca` and presents `own`, if given. Resumes sessions only if `resumes`.
-pub(crate) fn secure(ca: &Path, own: Option<(&Path, &Path)>, name: &str, resumes: bool) -> Result<Secure, Failure> {
+pub(crate) fn tls_options(
+    ca: &Path,
+    own: Option<(&Path, &Path)>,
+    name: &str,
+    resumes: bool,
+) -> Result<TlsOptions, Failure> {
     let mut config = files::tls::client(ca, own).map_err(Failure::Usage)?;
     if !resumes {
         config.resumption = rustls::client::Resumption::disabled();
     }
     let name = ServerName::try_from(name.to_owned()).map_err(|error| Failure::Usage(format!("{name}: {error}")))?;
-    Ok(Secure { config: Arc::new(config), name })
+    Ok(TlsOptions { config: Arc::new(config), name })
 }
 
 #[cfg(test)]
@@ -128,12 +133,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn of_a_name_with_two_addresses_the_one_that_answers_is_taken() {
+    fn reachable_address_is_preferred() {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let open = listener.local_addr().unwrap();
         let closed = SocketAddr::new([127, 0, 0, 1].into(), 1);
-        assert_eq!(one_of(&[closed, open]), Some(open));
-        assert_eq!(one_of(&[closed, closed]), Some(closed), "it is then said why it does not answer");
-        assert_eq!(one_of(&[]), None);
+        assert_eq!(first_reachable(&[closed, open]), Some(open));
+        assert_eq!(first_reachable(&[closed, closed]), Some(closed), "it is then said why it does not answer");
+        assert_eq!(first_reachable(&[]), None);
     }
 }

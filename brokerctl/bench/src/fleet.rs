@@ -61,7 +61,7 @@ impl Fleet {
         self.clients.get_mut(number)?.as_mut()
     }
 
-    pub(crate) const fn open(&self) -> usize {
+    pub(crate) const fn open_count(&self) -> usize {
         self.open
     }
 
@@ -107,14 +107,14 @@ impl Fleet {
         };
         let events = std::mem::take(&mut self.events);
         for event in &events {
-            self.serve(event.data.u64() as usize, event.flags, each);
+            self.handle_event(event.data.u64() as usize, event.flags, each);
         }
         let count = events.len();
         self.events = events;
         Ok(count)
     }
 
-    fn serve(
+    fn handle_event(
         &mut self,
         number: usize,
         flags: epoll::EventFlags,

@@ -1,15 +1,16 @@
 //! `brokerctl bench`: load tests for any MQTT broker, over MQTT alone. Each thread drives its clients with one epoll,
 //! so that the load generator is not the bottleneck.
 
+mod batch;
 mod client;
 mod devices;
 mod dial;
 mod failure;
-mod figures;
 mod fleet;
+mod histogram;
 mod link;
 mod load;
-mod place;
+mod monitor;
 mod plot;
 mod process;
 mod progress;
@@ -17,10 +18,9 @@ mod report;
 mod scenario;
 mod seen;
 mod subscribing;
+mod target;
 mod template;
 mod traffic;
-mod visits;
-mod watch;
 mod wire;
 
 use std::time::Duration;
@@ -28,9 +28,11 @@ use std::time::Duration;
 use clap::Subcommand;
 
 pub use failure::Failure;
-use place::PlaceArgs;
 pub use report::Report;
-use scenario::{connections, devices as many_devices, handshakes, held, messages, offline, retained, subscriptions};
+use scenario::{
+    connections, devices as many_devices, handshakes, messages, offline, retained, subscriptions, wildcard,
+};
+use target::TargetArgs;
 
 /// Benchmark brokerd or any other MQTT broker
 ///
@@ -52,7 +54,7 @@ pub enum Bench {
     Fanin(messages::Fanin),
     Shared(messages::Shared),
     Retained(retained::Retained),
-    Wildcard(held::Wildcard),
+    Wildcard(wildcard::Wildcard),
     Churn(handshakes::Churn),
     Storm(connections::Storm),
     Devices(many_devices::Devices),
@@ -62,7 +64,7 @@ pub enum Bench {
 }
 
 impl Bench {
-    const fn place(&self) -> &PlaceArgs {
+    const fn target(&self) -> &TargetArgs {
         match self {
             Self::Conn(scenario) => &scenario.place,
             Self::Idle(scenario) => &scenario.place,
@@ -78,7 +80,7 @@ impl Bench {
             Self::Storm(scenario) => &scenario.place,
             Self::Devices(scenario) => &scenario.place,
             Self::Tls(scenario) => &scenario.place,
-            Self::Offline(scenario) => scenario.place(),
+            Self::Offline(scenario) => scenario.target(),
         }
     }
 
@@ -89,7 +91,7 @@ impl Bench {
             Self::Offline(_) => "bench-offline".to_owned(),
             _ => format!("bench-{}", std::process::id()),
         };
-        let place = self.place().open(&name, timeout)?;
+        let place = self.target().resolve(&name, timeout)?;
         let report = match self {
             Self::Conn(scenario) => scenario.run(&place),
             Self::Idle(scenario) => scenario.run(&place),
@@ -107,7 +109,7 @@ impl Bench {
             Self::Tls(scenario) => scenario.run(&place),
             Self::Offline(scenario) => scenario.run(&place),
         }?;
-        if let Some(path) = &self.place().plot {
+        if let Some(path) = &self.target().plot {
             let written = std::fs::write(path, report.plot.svg());
             written.map_err(|error| Failure::Failed(format!("{}: {error}", path.display())))?;
         }

@@ -43,9 +43,9 @@ impl Link {
             Self::Plain(_) if bytes.is_empty() => Ok(0),
             Self::Plain(stream) => stream.write(bytes),
             Self::Tls(tls) => {
-                tls.push()?;
+                tls.flush()?;
                 let taken = tls.session.writer().write(bytes)?;
-                match tls.push() {
+                match tls.flush() {
                     Err(error) if error.kind() != ErrorKind::WouldBlock => Err(error),
                     _ => Ok(taken),
                 }
@@ -74,14 +74,14 @@ impl Tls {
             }
             let processed = self.session.process_new_packets().map_err(std::io::Error::other);
             processed.map_err(|error| std::io::Error::other(files::tls::Keys::new("--tls-ca").describe(&error)))?;
-            match self.push() {
+            match self.flush() {
                 Err(error) if error.kind() != ErrorKind::WouldBlock => return Err(error),
                 _ => {}
             }
         }
     }
 
-    fn push(&mut self) -> Result<()> {
+    fn flush(&mut self) -> Result<()> {
         while self.session.wants_write() {
             self.session.write_tls(&mut self.stream)?;
         }

@@ -6,8 +6,8 @@ use clap::Args;
 use files::durations::{duration, time};
 use mqtt::Qos;
 
-use super::dial::Keep;
-use super::place::Place;
+use super::dial::SessionMode;
+use super::target::Target;
 use super::traffic::{Filters, Pace, Plan, Until};
 
 /// The messages of a scenario, and their rate.
@@ -46,7 +46,7 @@ impl LoadArgs {
     pub(crate) fn plan(
         &self,
         scenario: &'static str,
-        place: &Place,
+        place: &Target,
         (publishers, subscribers, filters): (u32, u32, Filters),
     ) -> Plan {
         let nanoseconds = |time: Duration| time.as_nanos() as u64;
@@ -61,10 +61,10 @@ impl LoadArgs {
             qos: Qos::from_bits(self.qos).unwrap_or_default(),
             size: self.size as usize,
             retain: false,
-            is_hurried: self.hurried && self.qos > 0,
+            acks_only: self.hurried && self.qos > 0,
             pace: self.rate.map_or(Pace::Window(self.window), Pace::Rate),
             until: self.count.map_or(Until::Time { warm_up, measured }, Until::Count),
-            keep: if self.persistent { Keep::Session } else { Keep::Nothing },
+            keep: if self.persistent { SessionMode::Persistent } else { SessionMode::Clean },
             publish_to: place.publish_to.clone(),
             subscribe_at: place.subscribe_at.clone(),
             version: place.any.version,

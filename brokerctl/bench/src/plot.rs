@@ -2,8 +2,8 @@
 
 use std::fmt::Write;
 
-use super::figures::Durations;
-use super::watch::Sample;
+use super::histogram::Durations;
+use super::monitor::Sample;
 
 const WIDTH: f64 = 720.0;
 const HEIGHT: f64 = 240.0;
@@ -26,24 +26,24 @@ struct Line {
 
 struct Axes<'a> {
     top: f64,
-    label: &'a str,
-    below: &'a str,
-    marks: Vec<(f64, String)>,
+    y_label: &'a str,
+    x_label: &'a str,
+    ticks: Vec<(f64, String)>,
 }
 
 impl Plot {
-    pub(crate) fn of(scenario: &str) -> Self {
+    pub(crate) fn new(scenario: &str) -> Self {
         Self { title: format!("brokerctl bench {scenario}"), curves: vec![], lines: vec![] }
     }
 
-    pub(crate) fn curve(&mut self, name: &str, durations: &Durations) {
+    pub(crate) fn add_curve(&mut self, name: &str, durations: &Durations) {
         // The x axis counts nines: 0 is the minimum, 1 is 90 %, 2 is 99 %.
         let points = (0..=80).map(|step| f64::from(step) / 20.0);
         let points = points.map(|nines| (nines, durations.microseconds(100.0 - 100.0 / 10_f64.powf(nines))));
         self.curves.push(Line { name: name.into(), points: points.collect() });
     }
 
-    pub(crate) fn series(&mut self, series: &[Sample]) {
+    pub(crate) fn add_series(&mut self, series: &[Sample]) {
         let Some(first) = series.first() else { return };
         let seconds = |sample: &Sample| (sample.time - first.time) as f64 / 1e9;
         let per_second = |of: &dyn Fn(&Sample) -> f64| {
@@ -69,13 +69,21 @@ impl Plot {
         if !self.curves.is_empty() {
             let marks = ["0", "90", "99", "99.9", "99.99"].iter().enumerate();
             let marks = marks.map(|(nines, text)| (nines as f64, (*text).to_owned())).collect();
-            diagram(&mut body, &Axes { top, label: "microseconds", below: "percentile", marks }, &self.curves);
+            draw_chart(
+                &mut body,
+                &Axes { top, y_label: "microseconds", x_label: "percentile", ticks: marks },
+                &self.curves,
+            );
             top += HEIGHT + SPACING;
         }
         for (label, line) in &self.lines {
             let end = line.points.last().map_or(1.0, |point| point.0).max(0.001);
             let marks = (0..=4).map(|part| end * f64::from(part) / 4.0).map(|at| (at, format!("{at:.1}"))).collect();
-            diagram(&mut body, &Axes { top, label, below: "seconds", marks }, std::slice::from_ref(line));
+            draw_chart(
+                &mut body,
+                &Axes { top, y_label: label, x_label: "seconds", ticks: marks },
+                std::slice::from_ref(line),
+            );
             top += HEIGHT + SPACING;
         }
         let (width, title) = (LEFT + WIDTH + 30.0, &self.title);
@@ -87,14 +95,14 @@ impl Plot {
     }
 }
 
-fn diagram(out: &mut String, axes: &Axes<'_>, lines: &[Line]) {
+fn draw_chart(out: &mut String, axes: &Axes<'_>, lines: &[Line]) {
     let points = || lines.iter().flat_map(|line| &line.points);
-    let widest = axes.marks.last().map_or(1.0, |mark| mark.0).max(f64::MIN_POSITIVE);
+    let widest = axes.ticks.last().map_or(1.0, |mark| mark.0).max(f64::MIN_POSITIVE);
     let highest = points().map(|point| point.1).fold(0.0, f64::max).max(f64::MIN_POSITIVE);
     let (x, y) = (|at: f64| LEFT + at / widest * WIDTH, |at: f64| axes.top + HEIGHT - at / highest * HEIGHT);
     let bottom = axes.top + HEIGHT;
     // Writing to a string cannot fail.
-    for (at, text) in &axes.marks {
+    for (at, text) in &axes.ticks {
         let x = x(*at);
         let _ = writeln!(out, "<path d=\"M{x:.1} {} V{bottom}\" stroke=\"#eee\"/>", axes.top);
         let _ = writeln!(out, "<text x=\"{x:.1}\" y=\"{}\" text-anchor=\"middle\">{text}</text>", bottom + 16.0);
@@ -105,9 +113,9 @@ fn diagram(out: &mut String, axes: &Axes<'_>, lines: &[Line]) {
         let _ = writeln!(out, "<path d=\"M{LEFT} {y:.1} H{}\" stroke=\"#eee\"/>", LEFT + WIDTH);
         let _ = writeln!(out, "<text x=\"{}\" y=\"{:.1}\" text-anchor=\"end\">{text}</text>", LEFT - 6.0, y + 4.0);
     }
-    let _ = writeln!(out, "<text x=\"{LEFT}\" y=\"{}\">{}</text>", axes.top - 6.0, axes.label);
+    let _ = writeln!(out, "<text x=\"{LEFT}\" y=\"{}\">{}</text>", axes.top - 6.0, axes.y_label);
     let (end, below) = (LEFT + WIDTH, bottom + 32.0);
-    let _ = writeln!(out, "<text x=\"{end}\" y=\"{below}\" text-anchor=\"end\">{}</text>", axes.below);
+    let _ = writeln!(out, "<text x=\"{end}\" y=\"{below}\" text-anchor=\"end\">{}</text>", axes.x_label);
     for (line, colour) in lines.iter().zip(COLOURS.iter().cycle()) {
         let each = line.points.iter().map(|point| format!("{:.1},{:.1}", x(point.0), y(point.1)));
         let path = each.collect::<Vec<_>>().join(" ");

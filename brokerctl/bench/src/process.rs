@@ -28,7 +28,7 @@ pub(crate) struct Broker {
 }
 
 impl Broker {
-    pub(crate) fn of(pids: &[u32]) -> Result<Self, Failure> {
+    pub(crate) fn new(pids: &[u32]) -> Result<Self, Failure> {
         for pid in pids {
             if read_to_string(format!("/proc/{pid}/stat")).is_err() {
                 return Err(Failure::Usage(format!("--pid {pid}: no such process")));
@@ -78,7 +78,7 @@ fn memory_of(pid: u32) -> Option<Memory> {
 }
 
 /// Raises the limit of open files as far as allowed. Fails if it remains too low.
-pub(crate) fn need_open_files(connections: usize) -> Result<(), Failure> {
+pub(crate) fn raise_fd_limit(connections: usize) -> Result<(), Failure> {
     let maximum = getrlimit(Resource::Nofile).maximum;
     let _ = setrlimit(Resource::Nofile, Rlimit { current: maximum, maximum });
     let limit = getrlimit(Resource::Nofile).current.unwrap_or(u64::MAX);

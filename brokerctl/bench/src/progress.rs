@@ -11,20 +11,20 @@ const WIDTH: usize = 30;
 #[derive(Debug)]
 pub(crate) struct Progress {
     is_terminal: bool,
-    drawn: u64,
+    last_draw: u64,
 }
 
 impl Progress {
     pub(crate) fn new() -> Self {
-        Self { is_terminal: std::io::stderr().is_terminal(), drawn: 0 }
+        Self { is_terminal: std::io::stderr().is_terminal(), last_draw: 0 }
     }
 
     /// Redraws at most once per [`INTERVAL`].
     pub(crate) fn draw(&mut self, what: &str, done: u64, all: u64) {
-        if !self.is_terminal || now() < self.drawn + INTERVAL {
+        if !self.is_terminal || now() < self.last_draw + INTERVAL {
             return;
         }
-        self.drawn = now();
+        self.last_draw = now();
         let share = (done as f64 / all.max(1) as f64).min(1.0);
         let full = (share * WIDTH as f64) as usize;
         let bar = format!("{}{}", "#".repeat(full), ".".repeat(WIDTH - full));
@@ -34,7 +34,7 @@ impl Progress {
 
 impl Drop for Progress {
     fn drop(&mut self) {
-        if self.drawn > 0 {
+        if self.last_draw > 0 {
             let _ = write!(std::io::stderr(), "\r\x1b[K");
         }
     }

@@ -2,7 +2,7 @@
 
 use serde_json::Value;
 
-use super::figures::{Durations, PERCENTILES};
+use super::histogram::{Durations, PERCENTILES};
 use super::plot::Plot;
 
 #[derive(Debug)]
@@ -14,8 +14,8 @@ pub struct Report {
 }
 
 impl Report {
-    pub(crate) fn of(scenario: &str) -> Self {
-        Self { rows: vec![("scenario".into(), scenario.into())], broken: vec![], plot: Plot::of(scenario) }
+    pub(crate) fn new(scenario: &str) -> Self {
+        Self { rows: vec![("scenario".into(), scenario.into())], broken: vec![], plot: Plot::new(scenario) }
     }
 
     pub(crate) fn with(mut self, name: &str, value: impl Into<Value>) -> Self {
@@ -23,12 +23,12 @@ impl Report {
         self
     }
 
-    pub(crate) fn with_figure(self, name: &str, figure: f64) -> Self {
+    pub(crate) fn with_float(self, name: &str, figure: f64) -> Self {
         self.with(name, (figure * 1000.0).round() / 1000.0)
     }
 
     pub(crate) fn with_rate(self, name: &str, count: u64, nanoseconds: u64) -> Self {
-        self.with_figure(name, count as f64 * 1e9 / nanoseconds.max(1) as f64)
+        self.with_float(name, count as f64 * 1e9 / nanoseconds.max(1) as f64)
     }
 
     /// Adds percentiles in microseconds, unless nothing was recorded.
@@ -37,11 +37,11 @@ impl Report {
             return self;
         }
         for (percentile, value) in PERCENTILES {
-            self = self.with_figure(&format!("{name}_{percentile}_us"), durations.microseconds(value));
+            self = self.with_float(&format!("{name}_{percentile}_us"), durations.microseconds(value));
         }
-        self.plot.curve(name, durations);
-        self.with_figure(&format!("{name}_max_us"), durations.longest())
-            .with_figure(&format!("{name}_mean_us"), durations.mean())
+        self.plot.add_curve(name, durations);
+        self.with_float(&format!("{name}_max_us"), durations.max())
+            .with_float(&format!("{name}_mean_us"), durations.mean())
     }
 
     /// Adds a count. If `is_fault`, the run fails unless the count is 0.

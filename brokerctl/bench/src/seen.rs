@@ -4,7 +4,7 @@
 use std::collections::VecDeque;
 
 /// Each word covers 64 messages.
-const MAX_LENGTH: usize = 1 << 16;
+const MAX_WORDS: usize = 1 << 16;
 
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Seen {
@@ -21,16 +21,16 @@ pub(crate) enum Arrival {
     /// A higher number arrived before.
     Late,
     /// The same number arrived before, or the number is older than the bitmap.
-    Again,
+    Duplicate,
 }
 
 impl Seen {
     pub(crate) fn record(&mut self, number: u32) -> Arrival {
         let number = u64::from(number);
         let Some(offset) = number.checked_sub(self.base) else {
-            return Arrival::Again;
+            return Arrival::Duplicate;
         };
-        if offset >= 64 * MAX_LENGTH as u64 + self.words.len() as u64 * 64 {
+        if offset >= 64 * MAX_WORDS as u64 + self.words.len() as u64 * 64 {
             // The number is too far ahead for the bitmap: start a new one.
             self.words.clear();
             self.base = number / 64 * 64;
@@ -41,12 +41,12 @@ impl Seen {
             self.words.push_back(0);
         }
         if self.words[word] & bit != 0 {
-            return Arrival::Again;
+            return Arrival::Duplicate;
         }
         self.words[word] |= bit;
         let is_late = number < self.next;
         self.next = self.next.max(number + 1);
-        while self.words.front() == Some(&u64::MAX) || self.words.len() > MAX_LENGTH {
+        while self.words.front() == Some(&u64::MAX) || self.words.len() > MAX_WORDS {
             self.words.pop_front();
             self.base += 64;
         }
@@ -59,7 +59,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn each_number_is_told_once_and_in_its_place() {
+    fn detects_late_and_duplicate_numbers() {
         let mut seen = Seen::default();
         for number in 0..1000 {
             assert_eq!(seen.record(number), Arrival::InOrder);
@@ -67,17 +67,17 @@ mod tests {
         assert_eq!(seen.record(1001), Arrival::InOrder);
         assert_eq!(seen.record(1000), Arrival::Late);
         for number in [3, 999, 1000, 1001] {
-            assert_eq!(seen.record(number), Arrival::Again, "{number}");
+            assert_eq!(seen.record(number), Arrival::Duplicate, "{number}");
         }
     }
 
     #[test]
-    fn a_gap_that_is_never_filled_costs_no_more_than_the_bound() {
+    fn unfilled_gap_keeps_memory_bounded() {
         let mut seen = Seen::default();
         for number in 1..8_000_000 {
             seen.record(number);
         }
-        assert!(seen.words.len() <= MAX_LENGTH);
-        assert_eq!(seen.record(7_999_999), Arrival::Again);
+        assert!(seen.words.len() <= MAX_WORDS);
+        assert_eq!(seen.record(7_999_999), Arrival::Duplicate);
     }
 }

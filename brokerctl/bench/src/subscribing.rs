@@ -2,9 +2,9 @@
 
 use mqtt::Version;
 
-use super::figures::Durations;
+use super::batch::{Next, Script};
+use super::histogram::Durations;
 use super::process::now;
-use super::visits::{Errand, Next};
 use super::wire::{self, Packet};
 
 /// Filters of a client's n-th SUBSCRIBE, or `None` after the last.
@@ -17,7 +17,7 @@ pub(crate) struct Subscribing<'a> {
     /// The number of the first client.
     first: usize,
     /// By client: the number of SUBSCRIBE packets so far, and the time of the last.
-    asked: Vec<(usize, u64)>,
+    requests: Vec<(usize, u64)>,
     /// From SUBSCRIBE to SUBACK.
     pub(crate) durations: Durations,
     /// In filters, not packets.
@@ -27,15 +27,15 @@ pub(crate) struct Subscribing<'a> {
 
 impl<'a> Subscribing<'a> {
     pub(crate) fn new(version: Version, qos: u8, first: usize, filters: &'a Filters<'a>) -> Self {
-        Self { version, qos, filters, first, asked: vec![], durations: Durations::new(), subscribed: 0, refused: 0 }
+        Self { version, qos, filters, first, requests: vec![], durations: Durations::new(), subscribed: 0, refused: 0 }
     }
 
-    fn ask(&mut self, number: usize, out: &mut Vec<u8>) -> Next {
+    fn subscribe_next(&mut self, number: usize, out: &mut Vec<u8>) -> Next {
         let at = number - self.first;
-        if self.asked.len() <= at {
-            self.asked.resize(at + 1, (0, 0));
+        if self.requests.len() <= at {
+            self.requests.resize(at + 1, (0, 0));
         }
-        let (asked, since) = &mut self.asked[at];
+        let (asked, since) = &mut self.requests[at];
         let Some(filters) = (self.filters)(number, *asked).filter(|filters| !filters.is_empty()) else {
             return Next::Done;
         };
@@ -48,17 +48,17 @@ impl<'a> Subscribing<'a> {
     }
 }
 
-impl Errand for Subscribing<'_> {
-    fn greeted(&mut self, number: usize, _: Packet<'_>, out: &mut Vec<u8>) -> Next {
-        self.ask(number, out)
+impl Script for Subscribing<'_> {
+    fn on_connack(&mut self, number: usize, _: Packet<'_>, out: &mut Vec<u8>) -> Next {
+        self.subscribe_next(number, out)
     }
 
-    fn packet(&mut self, number: usize, packet: Packet<'_>, out: &mut Vec<u8>) -> Next {
+    fn on_packet(&mut self, number: usize, packet: Packet<'_>, out: &mut Vec<u8>) -> Next {
         if packet.kind() != 9 {
             return Next::More;
         }
-        self.refused += packet.refused(self.version).unwrap_or(1) as u64;
-        self.durations.record(now().saturating_sub(self.asked[number - self.first].1));
-        self.ask(number, out)
+        self.refused += packet.refused_count(self.version).unwrap_or(1) as u64;
+        self.durations.record(now().saturating_sub(self.requests[number - self.first].1));
+        self.subscribe_next(number, out)
     }
 }

@@ -7,7 +7,7 @@ use mqtt::{Qos, Version};
 
 const DIGITS: usize = 8;
 /// The shortest payload contains only the stamp.
-pub(crate) const SHORTEST: usize = 16;
+pub(crate) const STAMP_SIZE: usize = 16;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Stamp {
@@ -48,7 +48,7 @@ pub(crate) struct Template {
 
 impl Template {
     pub(crate) fn new(version: Version, prefix: &str, qos: Qos, retain: bool, size: usize) -> Self {
-        let (name, payload) = (topic(prefix, 0), vec![b'.'; size.max(SHORTEST)]);
+        let (name, payload) = (topic(prefix, 0), vec![b'.'; size.max(STAMP_SIZE)]);
         let packet_id = NonZeroU16::new(1);
         let (topic, mut bytes) = (name.as_bytes(), vec![]);
         let packet = PublishOut { topic, payload: &payload, qos, retain, packet_id, ..PublishOut::default() };
@@ -74,7 +74,7 @@ impl Template {
         if let Some(at) = self.id_at {
             self.bytes[at..at + 2].copy_from_slice(&id.to_be_bytes());
         }
-        let (time, rest) = self.bytes[self.stamp_at..self.stamp_at + SHORTEST].split_at_mut(8);
+        let (time, rest) = self.bytes[self.stamp_at..self.stamp_at + STAMP_SIZE].split_at_mut(8);
         let (publisher, sequence) = rest.split_at_mut(4);
         time.copy_from_slice(&stamp.time.to_be_bytes());
         publisher.copy_from_slice(&stamp.publisher.to_be_bytes());
@@ -90,7 +90,7 @@ mod tests {
     use crate::wire::{Packet, frame};
 
     #[test]
-    fn a_stamped_packet_is_the_one_that_would_be_encoded() {
+    fn stamped_packet_decodes_correctly() {
         for version in [Version::V311, Version::V5] {
             for qos in [Qos::AtMostOnce, Qos::AtLeastOnce, Qos::ExactlyOnce] {
                 let mut template = Template::new(version, "bench/x", qos, false, 300);

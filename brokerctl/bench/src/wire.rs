@@ -21,7 +21,7 @@ pub(crate) struct Connect<'a> {
 
 pub(crate) fn connect(out: &mut Vec<u8>, who: Connect<'_>) {
     let mut body = vec![];
-    string(&mut body, b"MQTT");
+    write_string(&mut body, b"MQTT");
     body.push(if who.version == Version::V5 { 5 } else { 4 });
     body.push(u8::from(who.clean) << 1 | if who.login.is_some() { 0xc0 } else { 0 });
     body.extend(who.keep_alive.to_be_bytes());
@@ -33,12 +33,12 @@ pub(crate) fn connect(out: &mut Vec<u8>, who: Connect<'_>) {
             body.push(0);
         }
     }
-    string(&mut body, who.id.as_bytes());
+    write_string(&mut body, who.id.as_bytes());
     if let Some((name, password)) = who.login {
-        string(&mut body, name.as_bytes());
-        string(&mut body, password);
+        write_string(&mut body, name.as_bytes());
+        write_string(&mut body, password);
     }
-    packet(out, 0x10, &body);
+    write_packet(out, 0x10, &body);
 }
 
 pub(crate) fn subscribe(out: &mut Vec<u8>, version: Version, id: u16, filters: &[String], qos: u8) {
@@ -47,13 +47,13 @@ pub(crate) fn subscribe(out: &mut Vec<u8>, version: Version, id: u16, filters: &
         body.push(0);
     }
     for filter in filters {
-        string(&mut body, filter.as_bytes());
+        write_string(&mut body, filter.as_bytes());
         body.push(qos);
     }
-    packet(out, 0x82, &body);
+    write_packet(out, 0x82, &body);
 }
 
-fn packet(out: &mut Vec<u8>, first: u8, body: &[u8]) {
+fn write_packet(out: &mut Vec<u8>, first: u8, body: &[u8]) {
     out.push(first);
     let mut length = body.len();
     while length > 0x7f {
@@ -64,7 +64,7 @@ fn packet(out: &mut Vec<u8>, first: u8, body: &[u8]) {
     out.extend_from_slice(body);
 }
 
-fn string(out: &mut Vec<u8>, bytes: &[u8]) {
+fn write_string(out: &mut Vec<u8>, bytes: &[u8]) {
     // The command line limits the length of client ids, filters and passwords.
     let length = u16::try_from(bytes.len()).unwrap_or(u16::MAX);
     out.extend(length.to_be_bytes());
@@ -73,7 +73,7 @@ fn string(out: &mut Vec<u8>, bytes: &[u8]) {
 
 /// Start and end of the first packet's body, or `None` if the packet is incomplete.
 pub(crate) fn frame(bytes: &[u8]) -> Result<Option<(usize, usize)>, &'static str> {
-    let Some((length, width)) = variable(bytes.get(1..).unwrap_or_default())? else {
+    let Some((length, width)) = read_varint(bytes.get(1..).unwrap_or_default())? else {
         return Ok(None);
     };
     let (start, end) = (1 + width, 1 + width + length);
@@ -81,7 +81,7 @@ pub(crate) fn frame(bytes: &[u8]) -> Result<Option<(usize, usize)>, &'static str
 }
 
 /// A variable byte integer and its width, or `None` if it is incomplete.
-fn variable(bytes: &[u8]) -> Result<Option<(usize, usize)>, &'static str> {
+fn read_varint(bytes: &[u8]) -> Result<Option<(usize, usize)>, &'static str> {
     let mut value = 0;
     for (index, shift) in [0, 7, 14, 21].into_iter().enumerate() {
         let Some(byte) = bytes.get(index) else {
@@ -139,7 +139,7 @@ impl<'a> Packet<'a> {
             rest = rest.get(2..)?;
         }
         if version == Version::V5 {
-            let (length, width) = variable(rest).ok()??;
+            let (length, width) = read_varint(rest).ok()??;
             rest = rest.get(width + length..)?;
         }
         Some(Publish { qos, id, payload: rest })
@@ -150,10 +150,10 @@ impl<'a> Packet<'a> {
         section.and_then(receive_maximum).unwrap_or(u16::MAX)
     }
 
-    pub(crate) fn refused(self, version: Version) -> Option<usize> {
+    pub(crate) fn refused_count(self, version: Version) -> Option<usize> {
         let mut codes = self.body.get(2..)?;
         if version == Version::V5 {
-            let (length, width) = variable(codes).ok()??;
+            let (length, width) = read_varint(codes).ok()??;
             codes = codes.get(width + length..)?;
         }
         Some(codes.iter().filter(|code| **code >= 0x80).count())
@@ -162,7 +162,7 @@ impl<'a> Packet<'a> {
 
 /// Searches the properties of a CONNACK (3.2.2.3).
 fn receive_maximum(section: &[u8]) -> Option<u16> {
-    let (length, width) = variable(section).ok()??;
+    let (length, width) = read_varint(section).ok()??;
     let mut rest = section.get(width..width + length)?;
     let two = |bytes: &[u8]| Some(u16::from_be_bytes([*bytes.first()?, *bytes.get(1)?]));
     loop {
@@ -197,14 +197,14 @@ mod tests {
     }
 
     #[test]
-    fn a_publish_of_5_0_gives_its_payload_without_its_properties() {
+    fn v5_payload_excludes_properties() {
         let packet = Packet { first: 0x32, body: &[0, 1, b't', 0, 7, 2, 0x01, 1, b'x', b'y'] };
         let publish = packet.publish(Version::V5).unwrap();
         assert_eq!((publish.qos, publish.id, publish.payload), (1, 7, &b"xy"[..]));
     }
 
     #[test]
-    fn a_packet_is_whole_or_waited_for() {
+    fn frame_waits_for_complete_packet() {
         assert_eq!(frame(&[0xd0, 0]), Ok(Some((2, 2))));
         assert_eq!(frame(&[0x30, 0x80]), Ok(None));
         assert_eq!(frame(&[0x30, 3, 0, 1]), Ok(None));
@@ -212,7 +212,7 @@ mod tests {
     }
 
     #[test]
-    fn connect_is_what_the_broker_reads() {
+    fn broker_decodes_connect() {
         let limits = mqtt::codec::Limits {
             max_packet_size: 1024,
             max_topic_len: 100,

@@ -15,7 +15,7 @@ use serde::Serialize;
 use crate::api::Api;
 use crate::args::{Format, lasting};
 use crate::failure::Failure;
-use crate::lists::{self, Selection, Wanted};
+use crate::lists::{self, ListQuery, Selection};
 use crate::output::json;
 use crate::session::Session;
 use crate::text::printable;
@@ -81,7 +81,7 @@ pub(crate) enum Admins {
         /// Name of the administrator
         name: String,
         /// `local`, as in `emqx_ctl`: brokerd itself knows all administrators
-        #[arg(value_parser = backend, hide = true)]
+        #[arg(value_parser = parse_backend, hide = true)]
         backend: Option<String>,
     },
 }
@@ -116,7 +116,7 @@ pub(crate) struct Add {
     label: String,
 }
 
-fn backend(text: &str) -> Result<String, String> {
+fn parse_backend(text: &str) -> Result<String, String> {
     if text == "local" {
         return Ok(text.to_owned());
     }
@@ -170,19 +170,24 @@ impl Admins {
         match self {
             Self::List(selection) => {
                 // All nodes have the same table, so one answer is enough.
-                let wanted = Wanted::all(&ADMINS, |_| Question::Admins(AdminOrder::default()));
-                lists::list(session, Wanted { page: Some(0), ..wanted }, &selection.or_by("name")).await
+                let wanted = ListQuery::all(&ADMINS, |_| Question::Admins(AdminOrder::default()));
+                lists::list(session, ListQuery { page: Some(0), ..wanted }, &selection.or_sort_by("name")).await
             }
             Self::Add(add) => add.run(session).await,
             Self::Passwd { name, secret, stdin } => {
-                let hash = Password::of(secret, stdin).hash(&name, session.err)?;
+                let hash = Password::from_args(secret, stdin).hash(&name, session.err)?;
                 let new = AdminOrder { what: What::Edit.into(), name: name.clone(), about: None };
-                order(session, name, Question::Login(LoginOrder { order: Some(new), hash }), "changed the password")
-                    .await
+                apply_change(
+                    session,
+                    name,
+                    Question::Login(LoginOrder { order: Some(new), hash }),
+                    "changed the password",
+                )
+                .await
             }
             Self::Delete { name, .. } => {
                 let end = AdminOrder { what: What::Delete.into(), name: name.clone(), about: None };
-                order(session, name, Question::Admins(end), "deleted").await
+                apply_change(session, name, Question::Admins(end), "deleted").await
             }
         }
     }
@@ -198,18 +203,18 @@ impl Add {
         let has_password = password || stdin || secret.is_some();
         let new = AdminOrder { what: What::Add.into(), name: name.clone(), about: Some(about) };
         let question = if has_password {
-            let hash = Password::of(secret, stdin).hash(&name, session.err)?;
+            let hash = Password::from_args(secret, stdin).hash(&name, session.err)?;
             Question::Login(LoginOrder { order: Some(new), hash })
         } else {
             Question::Admins(new)
         };
-        order(session, name, question, "added").await
+        apply_change(session, name, question, "added").await
     }
 }
 
-async fn order(session: &mut Session<'_>, name: String, question: Question, done: &str) -> Result<(), Failure> {
+async fn apply_change(session: &mut Session<'_>, name: String, question: Question, done: &str) -> Result<(), Failure> {
     let mut api = Api::connect(&session.global).await?;
-    let Answer::Admins(changed) = api.ask_here(question).await? else {
+    let Answer::Admins(changed) = api.ask_local(question).await? else {
         return Err(Failure::unexpected());
     };
     if !changed.why.is_empty() {

@@ -4,7 +4,7 @@ use proto::admin::node_question::Question;
 use proto::lists::{ALARMS, PAST_ALARMS};
 
 use crate::failure::Failure;
-use crate::lists::{self, Selection, Wanted};
+use crate::lists::{self, ListQuery, Selection};
 use crate::session::Session;
 
 /// Show current and past alarms
@@ -20,11 +20,11 @@ pub(crate) struct Alarms {
     #[command(flatten)]
     selection: Selection,
     #[command(subcommand)]
-    what: Option<What>,
+    what: Option<Action>,
 }
 
 #[derive(Debug, Subcommand)]
-enum What {
+enum Action {
     /// List active alarms; same as `alarms`
     ///
     /// Node alarms:
@@ -98,14 +98,14 @@ impl Alarms {
     pub(crate) async fn run(self, session: &mut Session<'_>) -> Result<(), Failure> {
         let selection = match self.what {
             None => self.selection,
-            Some(What::List(selection)) => selection,
-            Some(What::History(selection)) => {
-                let wanted = Wanted::all(&PAST_ALARMS, |_| Question::PastAlarms(Nothing {}));
+            Some(Action::List(selection)) => selection,
+            Some(Action::History(selection)) => {
+                let wanted = ListQuery::all(&PAST_ALARMS, |_| Question::PastAlarms(Nothing {}));
                 // Newest last.
-                return lists::list(session, wanted, &selection.or_by("since")).await;
+                return lists::list(session, wanted, &selection.or_sort_by("since")).await;
             }
         };
-        lists::list(session, Wanted::all(&ALARMS, |_| Question::Alarms(Nothing {})), &selection).await
+        lists::list(session, ListQuery::all(&ALARMS, |_| Question::Alarms(Nothing {})), &selection).await
     }
 }
 
@@ -133,7 +133,7 @@ mod tests {
     }
 
     #[test]
-    fn alarms_have_the_fields_that_scripts_read() {
+    fn alarm_json_fields_are_stable() {
         let expected = r#"[
 {"node":"n1","name":"member_down","subject":"n3","what":"`n3` is gone","since":951868800000,"severity":"critical","next":"brokerctl cluster status","statement":"gone","fields":{"clients":7},"remedy":"Start it."}
 ]
@@ -144,7 +144,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_over_says_how_long_it_lasted() {
+    fn past_alarm_shows_duration() {
         let expected = "\
 SINCE                     LASTED  NODE  NAME         SUBJECT  WHAT
 2000-03-01T00:00:00.000Z  60 s    n1    member_down  n3       `n3` is gone

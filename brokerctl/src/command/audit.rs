@@ -6,7 +6,7 @@ use proto::lists::AUDIT;
 
 use crate::args::lasting;
 use crate::failure::Failure;
-use crate::lists::{self, Selection, Wanted};
+use crate::lists::{self, ListQuery, Selection};
 use crate::session::Session;
 use crate::time::rfc3339;
 
@@ -42,13 +42,13 @@ pub(crate) enum Audit {
 impl Audit {
     pub(crate) async fn run(self, session: &mut Session<'_>) -> Result<(), Failure> {
         let Self::List { since, selection } = self;
-        let mut selection = selection.or_by("-at");
+        let mut selection = selection.or_sort_by("-at");
         if let Some(since) = since {
             let from = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().saturating_sub(since);
             let from = u64::try_from(from.as_millis()).unwrap_or(u64::MAX);
             selection = selection.and(&format!("at>={}", rfc3339(from)));
         }
-        lists::list(session, Wanted::all(&AUDIT, Question::Audit), &selection).await
+        lists::list(session, ListQuery::all(&AUDIT, Question::Audit), &selection).await
     }
 }
 
@@ -60,7 +60,7 @@ mod tests {
     use crate::lists::render;
 
     #[test]
-    fn a_change_has_the_fields_that_scripts_read() {
+    fn audit_json_fields_are_stable() {
         let row = AuditRow {
             at: 951_868_800_000,
             who: "anna".into(),

@@ -71,11 +71,11 @@ async fn reload(session: &mut Session<'_>) -> Result<(), Failure> {
         nodes.insert(node.clone(), NodeReload::new(reloaded.clone()));
     }
     render(&nodes, session.global.output, session.out)?;
-    gathered.print_absent(session.err)?;
+    gathered.print_down_nodes(session.err)?;
     let of_node = |(node, done): (&String, &NodeReload)| Some(format!("`{node}`: {}", done.error.as_ref()?));
     let failed: Vec<String> = nodes.iter().filter_map(of_node).collect();
     if failed.is_empty() {
-        return gathered.complete();
+        return gathered.ensure_complete();
     }
     Err(Failure::Failed(format!("a file keeps its old contents on {}", failed.join("; "))))
 }

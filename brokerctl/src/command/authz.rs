@@ -11,7 +11,7 @@ use proto::admin::{Authz as Explained, AuthzQuestion, QueryAccess, QueryDecision
 use serde::Serialize;
 
 use super::auth::Auth;
-use super::caches::Where;
+use super::caches::NodeSelector;
 use crate::api::{Api, Scope};
 use crate::args::Format;
 use crate::failure::Failure;
@@ -43,7 +43,7 @@ pub(crate) enum Authz {
     /// sessions. It also reloads its files, as `auth reload` does.
     #[command(after_help = "Example:
   brokerctl authz cache-clean node n1")]
-    CacheClean(Where),
+    CacheClean(NodeSelector),
 }
 
 #[derive(Debug, clap::Args)]
@@ -52,7 +52,7 @@ pub(crate) struct Explain {
     user: String,
     /// Action of the client
     #[arg(value_name = "publish|subscribe", hide_possible_values = true)]
-    what: What,
+    what: Action,
     /// Topic or topic filter
     topic: String,
     /// Client id; without it, rules for client ids do not apply
@@ -81,9 +81,9 @@ impl Authz {
 impl Explain {
     async fn ask(self, api: &mut Api) -> Result<QueryDecision, Failure> {
         let Self { user, what, topic, client_id, ip, tenant, qos, retain } = self;
-        let owner = if client_id.is_empty() { None } else { super::clients::owner(api, &client_id).await?.0 };
+        let owner = if client_id.is_empty() { None } else { super::clients::find_owner(api, &client_id).await?.0 };
         let ip = ip.map(|ip| ip.to_string()).unwrap_or_default();
-        let question = AuthzQuestion { user, client_id, ip, publishes: what == What::Publish, topic };
+        let question = AuthzQuestion { user, client_id, ip, publishes: what == Action::Publish, topic };
         let (is_plain, mut query) = (tenant.is_none() && qos == 0 && !retain, QueryAccess::default());
         (query.request, query.tenant, query.qos, query.retain) = (Some(question.clone()), tenant, qos, retain);
         match api.query(owner.map(|(node, _)| node), query_request::Question::Access(query)).await? {
@@ -96,9 +96,9 @@ impl Explain {
 }
 
 async fn ask_older_node(api: &mut Api, question: AuthzQuestion) -> Result<QueryDecision, Failure> {
-    let mut gathered = api.ask_again(Scope::Here, Question::Authz(question)).await?;
+    let mut gathered = api.ask_again(Scope::Local, Question::Authz(question)).await?;
     let Some((_, Answer::Authz(explained))) = gathered.answers.pop() else {
-        return gathered.complete().and(Err(Failure::unexpected()));
+        return gathered.ensure_complete().and(Err(Failure::unexpected()));
     };
     let mut decision = QueryDecision::default();
     decision.explanation = Some(explained);
@@ -106,7 +106,7 @@ async fn ask_older_node(api: &mut Api, question: AuthzQuestion) -> Result<QueryD
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
-enum What {
+enum Action {
     Publish,
     Subscribe,
 }
@@ -142,7 +142,7 @@ impl Authz {
             Self::Explain(explain) => explain,
             Self::Rules(rules) => return rules.run(session).await,
             Self::CacheClean(of) => {
-                of.narrow(session)?;
+                of.apply(session)?;
                 return Auth::Reload.run(session).await;
             }
         };
@@ -151,7 +151,7 @@ impl Authz {
         if session.global.output == Format::Json {
             return json(session.out, &document(explained, &decision));
         }
-        writeln!(session.out, "{}", printable(&text(explained)))?;
+        writeln!(session.out, "{}", printable(&describe_decision(explained)))?;
         if let Some(topic) = &decision.rewritten {
             writeln!(session.out, "after [[rewrite]] to {}", printable(topic))?;
         }
@@ -188,7 +188,7 @@ fn document<'a>(explained: &'a Explained, decision: &'a QueryDecision) -> Docume
     }
 }
 
-fn text(explained: &Explained) -> String {
+fn describe_decision(explained: &Explained) -> String {
     let Explained { allowed, rule, number, file, group, why, rules_of, .. } = explained;
     let answer = if *allowed { "allowed" } else { "denied" };
     match rules_of.as_str() {
@@ -206,7 +206,7 @@ fn text(explained: &Explained) -> String {
 }
 
 #[test]
-fn the_rule_that_decided_is_named_with_its_place() {
+fn deciding_rule_is_shown_with_location() {
     let by = |file: &str, group: &str| Explained {
         rule: "deny all publish a".into(),
         number: 3,
@@ -214,12 +214,12 @@ fn the_rule_that_decided_is_named_with_its_place() {
         group: group.into(),
         ..Explained::default()
     };
-    assert_eq!(text(&by("acl.conf", "")), "denied: acl.conf:3: deny all publish a");
-    assert_eq!(text(&by("", "sensors")), "denied: group sensors, rule 3: deny all publish a");
-    assert_eq!(text(&by("", "")), "denied: rule 3 of the user: deny all publish a");
-    let of = |rules_of: &str| text(&Explained { rules_of: rules_of.into(), ..by("", "") });
+    assert_eq!(describe_decision(&by("acl.conf", "")), "denied: acl.conf:3: deny all publish a");
+    assert_eq!(describe_decision(&by("", "sensors")), "denied: group sensors, rule 3: deny all publish a");
+    assert_eq!(describe_decision(&by("", "")), "denied: rule 3 of the user: deny all publish a");
+    let of = |rules_of: &str| describe_decision(&Explained { rules_of: rules_of.into(), ..by("", "") });
     assert_eq!(of("client"), "denied: rule 3 of the client id: deny all publish a");
     assert_eq!(of("all"), "denied: rule 3 for all: deny all publish a");
     let free = Explained { allowed: true, why: "there are no rules".into(), ..Explained::default() };
-    assert_eq!(text(&free), "allowed: there are no rules");
+    assert_eq!(describe_decision(&free), "allowed: there are no rules");
 }

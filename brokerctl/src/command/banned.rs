@@ -13,7 +13,7 @@ use super::users::changes;
 use crate::api::Api;
 use crate::args::lasting;
 use crate::failure::Failure;
-use crate::lists::{self, Selection, Wanted};
+use crate::lists::{self, ListQuery, Selection};
 use crate::session::Session;
 use crate::time::{date, millis};
 
@@ -44,15 +44,15 @@ pub(crate) enum Banned {
     /// Lift a ban
     #[command(after_help = "Example:
   brokerctl banned delete ip 203.0.113.0/24")]
-    Delete(Whom),
+    Delete(Subject),
 }
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct Add {
     #[command(flatten)]
-    whom: Whom,
+    whom: Subject,
     /// Duration of the ban, such as 30m, 1h or 7d [default: unlimited]
-    #[arg(long = "for", value_name = "TIME", value_parser = some_time, conflicts_with = "until")]
+    #[arg(long = "for", value_name = "TIME", value_parser = nonzero_duration, conflicts_with = "until")]
     lasts: Option<Duration>,
     /// End of the ban: a date (meaning 00:00 UTC) or a timestamp, such as 2030-01-31T18:00Z
     #[arg(long, value_name = "DATE", value_parser = date)]
@@ -67,7 +67,7 @@ pub(crate) struct Add {
 
 /// The subject of a ban.
 #[derive(Debug, clap::Args)]
-pub(crate) struct Whom {
+pub(crate) struct Subject {
     /// Type of ban (clientid, username, peerhost and peerhost_net are also accepted)
     #[arg(value_name = "ip|user|client", hide_possible_values = true)]
     kind: Kind,
@@ -88,8 +88,8 @@ enum Kind {
     Client,
 }
 
-impl Whom {
-    fn order(self) -> BanOrder {
+impl Subject {
+    fn into_order(self) -> BanOrder {
         let kind = match self.kind {
             Kind::Ip => "ip",
             Kind::User => "user",
@@ -104,15 +104,15 @@ impl Banned {
         let (order, done) = match self {
             Self::List(selection) => {
                 // All nodes have the same bans, so one answer is enough.
-                let all = Wanted { page: Some(0), ..Wanted::all(&BANS, Question::Bans) };
+                let all = ListQuery { page: Some(0), ..ListQuery::all(&BANS, Question::Bans) };
                 return lists::list(session, all, &selection).await;
             }
             Self::Add(add) => {
                 let Add { whom, lasts, until, reason, yes } = *add;
-                let (for_ms, until, own) = (lasts.map_or(0, millis), until.unwrap_or(0), own());
-                (BanOrder { for_ms, until, reason, own, is_sure: yes, ..whom.order() }, "banned")
+                let (for_ms, until, own) = (lasts.map_or(0, millis), until.unwrap_or(0), ssh_addresses());
+                (BanOrder { for_ms, until, reason, own, is_sure: yes, ..whom.into_order() }, "banned")
             }
-            Self::Delete(whom) => (BanOrder { is_lifted: true, ..whom.order() }, "ban lifted"),
+            Self::Delete(whom) => (BanOrder { is_lifted: true, ..whom.into_order() }, "ban lifted"),
         };
         let mut api = Api::connect(&session.global).await?;
         // A ban in a mistyped tenant would refuse nobody. The node itself refuses a tenant for an address.
@@ -120,8 +120,8 @@ impl Banned {
             require_tenant(&mut api, &order.tenant).await?;
         }
         let question = if order.tenant.is_empty() { Question::Ban } else { Question::BanOfTenant };
-        match api.ask_here(question(order)).await? {
-            Answer::IdentitiesChanged(changed) => changes::tell(session, &changed, done),
+        match api.ask_local(question(order)).await? {
+            Answer::IdentitiesChanged(changed) => changes::print_result(session, &changed, done),
             _ => Err(Failure::unexpected()),
         }
     }
@@ -132,13 +132,13 @@ impl Banned {
 }
 
 /// Both addresses of the SSH connection through which the user is logged in.
-fn own() -> Vec<String> {
+fn ssh_addresses() -> Vec<String> {
     let addresses = std::env::var("SSH_CONNECTION").unwrap_or_default();
     addresses.split(' ').step_by(2).filter(|address| !address.is_empty()).map(str::to_owned).collect()
 }
 
 /// Rejects 0, which would mean a permanent ban.
-fn some_time(text: &str) -> Result<Duration, String> {
+fn nonzero_duration(text: &str) -> Result<Duration, String> {
     lasting(text).and_then(|time| if time.is_zero() { Err("must not be 0".into()) } else { Ok(time) })
 }
 
@@ -150,7 +150,7 @@ mod tests {
     use crate::lists::render;
 
     #[test]
-    fn the_list_says_until_when_and_why() {
+    fn list_shows_expiry_and_reason() {
         let (at, until) = (951_868_800_000, 951_868_860_000);
         let ban = Ban { kind: "ip".into(), who: "203.0.113.0/24".into(), reason: "scan".into(), at, until };
         let user = Ban { kind: "user".into(), who: "ann".into(), until: 0, ..ban.clone() };
@@ -171,8 +171,8 @@ user  ann             acme    for good                  scan
     }
 
     #[test]
-    fn a_ban_lasts_for_some_time() {
-        assert_eq!(some_time("1h"), Ok(Duration::from_secs(3600)));
-        assert!(some_time("0s").is_err() && some_time("soon").is_err());
+    fn zero_duration_is_rejected() {
+        assert_eq!(nonzero_duration("1h"), Ok(Duration::from_secs(3600)));
+        assert!(nonzero_duration("0s").is_err() && nonzero_duration("soon").is_err());
     }
 }

@@ -10,7 +10,7 @@ use proto::lists::BRIDGES;
 use crate::api::{Api, Scope};
 use crate::args::Format;
 use crate::failure::Failure;
-use crate::lists::{self, Selection, Wanted};
+use crate::lists::{self, ListQuery, Selection};
 use crate::output::json;
 use crate::session::Session;
 use crate::text::printable;
@@ -60,8 +60,8 @@ impl Bridges {
     pub(crate) async fn run(self, session: &mut Session<'_>) -> Result<(), Failure> {
         match self {
             Self::List(selection) => {
-                let all = Wanted::all(&BRIDGES, |_| Question::Bridges(Nothing {}));
-                lists::list(session, Wanted { merge: Some(without_standbys), ..all }, &selection).await
+                let all = ListQuery::all(&BRIDGES, |_| Question::Bridges(Nothing {}));
+                lists::list(session, ListQuery { merge: Some(without_standbys), ..all }, &selection).await
             }
             Self::Test { name } => test(session, &name).await,
             Self::Rejected(rejected) => rejected.run(session).await,
@@ -87,7 +87,7 @@ fn without_standbys(mut rows: Vec<(String, Bridge)>) -> Vec<(String, Bridge)> {
 }
 
 /// Returns the name of the node that runs the bridge, and its error message.
-async fn order(session: &Session<'_>, name: &str, question: Question) -> Result<(String, String), Failure> {
+async fn ask_bridge_node(session: &Session<'_>, name: &str, question: Question) -> Result<(String, String), Failure> {
     let gathered = Api::connect(&session.global).await?.ask_all(Scope::Cluster, question).await?;
     let found = gathered.answers.iter().find_map(|(node, answer)| match answer {
         Answer::Ordered(Ordered { is_found: true, why }) => Some((node.clone(), why.clone())),
@@ -97,7 +97,7 @@ async fn order(session: &Session<'_>, name: &str, question: Question) -> Result<
 }
 
 async fn test(session: &mut Session<'_>, name: &str) -> Result<(), Failure> {
-    let (node, why) = order(session, name, Question::BridgeTest(name.to_owned())).await?;
+    let (node, why) = ask_bridge_node(session, name, Question::BridgeTest(name.to_owned())).await?;
     if !why.is_empty() {
         return Err(Failure::Failed(format!("the bridge `{name}` does not work: {why}")));
     }
@@ -109,7 +109,7 @@ async fn test(session: &mut Session<'_>, name: &str) -> Result<(), Failure> {
 }
 
 async fn skip(session: &mut Session<'_>, name: &str) -> Result<(), Failure> {
-    let (node, why) = order(session, name, Question::BridgeSkip(name.to_owned())).await?;
+    let (node, why) = ask_bridge_node(session, name, Question::BridgeSkip(name.to_owned())).await?;
     if !why.is_empty() {
         return Err(Failure::Failed(format!("nothing was skipped in the bridge `{name}`: {why}")));
     }

@@ -23,11 +23,11 @@ use crate::time;
   brokerctl -o json broker metrics --node n1")]
 pub(crate) struct Broker {
     #[command(subcommand)]
-    what: Option<What>,
+    what: Option<Action>,
 }
 
 #[derive(Debug, Subcommand)]
-enum What {
+enum Action {
     /// Show gauges, such as sessions and retained messages
     ///
     /// The values are summed across all nodes. Data that is replicated to every node, such as
@@ -47,19 +47,19 @@ impl Broker {
     pub(crate) async fn run(self, session: &mut Session<'_>) -> Result<(), Failure> {
         let question = match self.what {
             None => return render(&info(session).await?, session.global.output, session.out),
-            Some(What::Stats) => Question::Stats(Nothing {}),
-            Some(What::Metrics) => Question::Metrics(Nothing {}),
+            Some(Action::Stats) => Question::Stats(Nothing {}),
+            Some(Action::Metrics) => Question::Metrics(Nothing {}),
         };
         let mut api = Api::connect(&session.global).await?;
         let gathered = api.ask_all(Scope::Cluster, question).await?;
-        let sums = sums(gathered.answers.iter().map(|(_, answer)| answer))?;
+        let sums = sum_metrics(gathered.answers.iter().map(|(_, answer)| answer))?;
         if session.global.csv {
             let mut table = session.table(&["NAME", "VALUE"]);
             sums.into_iter().try_for_each(|(name, value)| table.push(vec![name, value.to_string()]))?;
         } else {
             render_numbers(&sums, session.global.output, session.out)?;
         }
-        gathered.complete()
+        gathered.ensure_complete()
     }
 
     pub(super) const fn has_rows(&self) -> bool {
@@ -97,11 +97,11 @@ fn render(info: &NodeInfo, format: Format, out: &mut dyn Write) -> Result<(), Fa
 }
 
 /// Prefixes of metrics that must not be summed: replicated data, and each node's view of the cluster.
-const ALIKE: [&str; 2] = ["retained.", "cluster.members."];
+const NOT_ADDITIVE: [&str; 2] = ["retained.", "cluster.members."];
 
 /// Sums the metrics of all nodes by name, as versions may differ in their metrics. Takes the maximum of
 /// [`NOT_ADDITIVE`] metrics.
-fn sums<'a>(answers: impl Iterator<Item = &'a Answer>) -> Result<BTreeMap<String, u64>, Failure> {
+fn sum_metrics<'a>(answers: impl Iterator<Item = &'a Answer>) -> Result<BTreeMap<String, u64>, Failure> {
     let mut sums = BTreeMap::new();
     for answer in answers {
         let Answer::Numbers(numbers) = answer else {
@@ -109,7 +109,7 @@ fn sums<'a>(answers: impl Iterator<Item = &'a Answer>) -> Result<BTreeMap<String
         };
         for number in &numbers.numbers {
             let sum: &mut u64 = sums.entry(number.name.clone()).or_default();
-            let is_alike = ALIKE.iter().any(|prefix| number.name.starts_with(prefix));
+            let is_alike = NOT_ADDITIVE.iter().any(|prefix| number.name.starts_with(prefix));
             *sum = if is_alike { number.value.max(*sum) } else { sum.saturating_add(number.value) };
         }
     }
@@ -161,13 +161,13 @@ node     : n1
     }
 
     #[test]
-    fn figures_are_added_up_over_the_nodes_and_sorted_by_name() {
+    fn metrics_are_summed_and_sorted() {
         let numbers = |pairs: &[(&str, u64)]| {
             let number = |(name, value): &(&str, u64)| Number { name: (*name).into(), value: *value };
             Answer::Numbers(Numbers { numbers: pairs.iter().map(number).collect() })
         };
         let nodes = [("sessions.count", 2), ("sessions.count", 3)].map(|one| numbers(&[one, ("retained.count", 1)]));
-        let sums = sums(nodes.iter()).unwrap();
+        let sums = sum_metrics(nodes.iter()).unwrap();
         let mut out = Vec::new();
         render_numbers(&sums, Format::Table, &mut out).unwrap();
         render_numbers(&sums, Format::Json, &mut out).unwrap();

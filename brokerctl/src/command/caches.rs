@@ -14,12 +14,12 @@ pub(crate) enum PemCache {
     /// Reload certificates, keys and CA certificates
     #[command(after_help = "Example:
   brokerctl pem_cache clean node n1")]
-    Clean(Where),
+    Clean(NodeSelector),
 }
 
 /// `all`, or `node NAME`.
 #[derive(Debug, clap::Args)]
-pub(crate) struct Where {
+pub(crate) struct NodeSelector {
     /// `all`, or `node` followed by its name
     #[arg(value_name = "all|node", default_value = "all")]
     which: String,
@@ -27,8 +27,8 @@ pub(crate) struct Where {
     name: Option<String>,
 }
 
-impl Where {
-    pub(super) fn narrow(self, session: &mut Session<'_>) -> Result<(), Failure> {
+impl NodeSelector {
+    pub(super) fn apply(self, session: &mut Session<'_>) -> Result<(), Failure> {
         match (self.which.as_str(), self.name) {
             ("all", None) => Ok(()),
             ("node", Some(name)) => {
@@ -45,7 +45,7 @@ impl Where {
 impl PemCache {
     pub(crate) async fn run(self, session: &mut Session<'_>) -> Result<(), Failure> {
         let Self::Clean(of) = self;
-        of.narrow(session)?;
+        of.apply(session)?;
         Tls::Reload.run(session).await
     }
 }

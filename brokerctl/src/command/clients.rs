@@ -13,7 +13,7 @@ use serde::Serialize;
 use crate::api::{Api, Gathered, Scope};
 use crate::args::Format;
 use crate::failure::Failure;
-use crate::lists::{self, Selection, Wanted};
+use crate::lists::{self, ListQuery, Selection};
 use crate::output::json;
 use crate::session::Session;
 use crate::table::{self, Layout};
@@ -57,7 +57,9 @@ pub(crate) enum Clients {
 impl Clients {
     pub(crate) async fn run(self, session: &mut Session<'_>) -> Result<(), Failure> {
         match self {
-            Self::List(selection) => lists::list(session, Wanted::all(&CLIENTS, Question::Clients), &selection).await,
+            Self::List(selection) => {
+                lists::list(session, ListQuery::all(&CLIENTS, Question::Clients), &selection).await
+            }
             Self::Show { client_id } => show(session, client_id).await,
             Self::Kick { client_id } => kick(session, client_id).await,
             Self::Count => count(session).await,
@@ -71,15 +73,18 @@ impl Clients {
 
 async fn show(session: &mut Session<'_>, client_id: String) -> Result<(), Failure> {
     let mut api = Api::connect(&session.global).await?;
-    let (owner, gathered) = owner(&mut api, &client_id).await?;
+    let (owner, gathered) = find_owner(&mut api, &client_id).await?;
     let Some((node, client)) = owner else {
         return Err(gathered.not_found(no_client(&client_id)));
     };
     refusals::show(session, &mut api, &node, &client).await?;
-    gathered.complete()
+    gathered.ensure_complete()
 }
 
-pub(super) async fn owner(api: &mut Api, client_id: &str) -> Result<(Option<(String, Client)>, Gathered), Failure> {
+pub(super) async fn find_owner(
+    api: &mut Api,
+    client_id: &str,
+) -> Result<(Option<(String, Client)>, Gathered), Failure> {
     let only = ListQuestion { only: Some(client_id.to_owned()), ..ListQuestion::default() };
     let mut gathered = api.ask_all(Scope::Cluster, Question::Clients(only)).await?;
     let answers = std::mem::take(&mut gathered.answers).into_iter();
@@ -111,7 +116,7 @@ async fn kick(session: &mut Session<'_>, client_id: String) -> Result<(), Failur
         Format::Json => json(session.out, &Kicked { clientid: &client_id, kicked: true, nodes })?,
         Format::Table => writeln!(session.out, "kicked {} on {}", printable(&client_id), printable(&nodes.join(", ")))?,
     }
-    gathered.complete()
+    gathered.ensure_complete()
 }
 
 #[derive(Debug, Default, Serialize)]
@@ -140,7 +145,7 @@ async fn count(session: &mut Session<'_>) -> Result<(), Failure> {
         counts.nodes.insert(node.clone(), NodeCount { total, connected });
     }
     render_counts(&counts, session.global.output, session.layout(), session.out)?;
-    gathered.complete()
+    gathered.ensure_complete()
 }
 
 fn render_counts(counts: &Counts, format: Format, layout: Layout, out: &mut dyn Write) -> Result<(), Failure> {

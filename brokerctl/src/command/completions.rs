@@ -35,7 +35,7 @@ mod tests {
     use crate::Streams;
 
     #[tokio::test]
-    async fn each_shell_learns_the_commands() {
+    async fn script_lists_commands_for_each_shell() {
         for shell in ["bash", "zsh", "fish"] {
             let (mut out, mut err) = (Vec::new(), Vec::new());
             let mut streams = Streams { out: &mut out, err: &mut err, is_terminal: false };

@@ -13,7 +13,7 @@ use serde::Serialize;
 use crate::api::{Api, Scope};
 use crate::args::Format;
 use crate::failure::Failure;
-use crate::lists::{self, Selection, Wanted};
+use crate::lists::{self, ListQuery, Selection};
 use crate::output::json;
 use crate::session::Session;
 
@@ -69,7 +69,7 @@ pub(crate) enum Conf {
 
 impl Conf {
     pub(crate) async fn run(self, session: &mut Session<'_>) -> Result<(), Failure> {
-        let all = Wanted::all(&SETTINGS, |_| Question::Settings(Nothing {}));
+        let all = ListQuery::all(&SETTINGS, |_| Question::Settings(Nothing {}));
         session.global.limit.get_or_insert(0);
         match self {
             Self::Show { section, selection } => {
@@ -82,12 +82,12 @@ impl Conf {
                 let selection = hidden.iter().fold(selection, |all, old| all.and(&format!("key!='{old}'")));
                 let selection =
                     section.into_iter().fold(selection, |all, section| all.and(&format!("key='{section}*'")));
-                lists::list(session, Wanted { page: Some(0), missing, ..all }, &selection).await
+                lists::list(session, ListQuery { page: Some(0), missing, ..all }, &selection).await
             }
             Self::Get { key } => {
                 let missing = Some(format!("no node has the key `{key}`: `brokerctl conf show` lists all keys"));
                 let selection = Selection::default().and(&format!("key='{key}'"));
-                lists::list(session, Wanted { missing, ..all }, &selection).await
+                lists::list(session, ListQuery { missing, ..all }, &selection).await
             }
             Self::Diff => diff(session).await,
             Self::Reload { dry_run } => reload::run(session, dry_run).await,
@@ -105,7 +105,7 @@ async fn hidden_keys(session: &Session<'_>) -> Result<Vec<&'static str>, Failure
         return Ok(Vec::new());
     }
     let mut api = Api::connect(&session.global).await?;
-    let gathered = api.ask_all(Scope::Here, Question::Settings(Nothing {})).await?;
+    let gathered = api.ask_all(Scope::Local, Question::Settings(Nothing {})).await?;
     let Some((_, Answer::Settings(settings))) = gathered.answers.first() else { return Ok(Vec::new()) };
     let is_reported = |new: &str| settings.rows.iter().any(|setting| setting.key == new);
     Ok(renamed::KEYS.into_iter().filter(|(_, new)| is_reported(new)).map(|(old, _)| old).collect())
@@ -159,8 +159,8 @@ async fn diff(session: &mut Session<'_>) -> Result<(), Failure> {
         }
         table.flush()?;
     }
-    gathered.print_absent(session.err)?;
-    gathered.complete()
+    gathered.print_down_nodes(session.err)?;
+    gathered.ensure_complete()
 }
 
 #[cfg(test)]
@@ -175,7 +175,7 @@ mod tests {
     }
 
     #[test]
-    fn what_differs_is_shown_of_every_node() {
+    fn differing_key_is_listed_for_every_node() {
         let of = |values: &[(&str, &str)]| values.iter().map(|(key, value)| ((*key).into(), (*value).into())).collect();
         let nodes = [
             ("n1".to_owned(), of(&[("a", "1"), ("b", "1"), ("c", "1")])),

@@ -31,8 +31,8 @@ struct Link {
 impl Dashboard {
     pub(crate) async fn run(self, session: &mut Session<'_>) -> Result<(), Failure> {
         let mut api = Api::connect(&session.global).await?;
-        let mut gathered = api.ask_all(Scope::Here, Question::Dashboard(Nothing {})).await?;
-        let Some((_, answer)) = gathered.answers.pop() else { return gathered.complete() };
+        let mut gathered = api.ask_all(Scope::Local, Question::Dashboard(Nothing {})).await?;
+        let Some((_, answer)) = gathered.answers.pop() else { return gathered.ensure_complete() };
         let Answer::Dashboard(url) = answer else { return Err(Failure::unexpected()) };
         if session.global.output == Format::Json {
             return json(session.out, &Link { url });

@@ -1,6 +1,6 @@
 mod export;
+mod exporter;
 mod import;
-mod reading;
 
 use std::path::PathBuf;
 

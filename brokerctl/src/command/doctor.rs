@@ -11,7 +11,7 @@ use serde::Serialize;
 use tokio::time::Instant;
 
 use super::routes;
-use super::status::typed;
+use super::status::suggested_command;
 use crate::api::{Api, Scope};
 use crate::args::Format;
 use crate::failure::Failure;
@@ -19,7 +19,7 @@ use crate::output::{json, paragraph};
 use crate::session::Session;
 use crate::text::{printable, wrapped};
 
-const APART: u64 = 1_000;
+const MAX_CLOCK_SKEW_MS: u64 = 1_000;
 
 /// Check every node in depth, and show how to fix each problem
 ///
@@ -63,12 +63,12 @@ impl Doctor {
         };
         let nodes: Vec<(String, Findings)> =
             std::mem::take(&mut gathered.answers).into_iter().filter_map(found).collect();
-        let mut rows = rows(&nodes);
-        rows.extend(clocks(&nodes, took));
-        let mut checked = checked(&nodes);
+        let mut rows = merge_findings(&nodes);
+        rows.extend(check_clocks(&nodes, took));
+        let mut checked = check_names(&nodes);
         if nodes.len() > 1 {
             checked.push("clocks");
-            if let Ok(row) = disagreeing(&mut api).await {
+            if let Ok(row) = check_routes(&mut api).await {
                 rows.extend(row);
                 checked.push("routes");
             }
@@ -78,8 +78,8 @@ impl Doctor {
             Format::Json => json(session.out, &rows)?,
             Format::Table => render(&rows, &checked, nodes.len(), session.out)?,
         }
-        gathered.print_absent(session.err)?;
-        gathered.complete()?;
+        gathered.print_down_nodes(session.err)?;
+        gathered.ensure_complete()?;
         match rows.first().map(|worst| worst.severity.as_str()) {
             Some("critical") if self.check => Err(Failure::Critical),
             Some(_) if self.check => Err(Failure::Warning),
@@ -89,14 +89,14 @@ impl Doctor {
 }
 
 /// The checks that any node has run, in the order of the nodes' answers.
-fn checked(nodes: &[(String, Findings)]) -> Vec<&str> {
+fn check_names(nodes: &[(String, Findings)]) -> Vec<&str> {
     let mut seen = BTreeSet::new();
     let all = nodes.iter().flat_map(|(_, findings)| &findings.checked);
     all.map(String::as_str).filter(|check| seen.insert(*check)).collect()
 }
 
 /// Merges identical findings of several nodes.
-fn rows(nodes: &[(String, Findings)]) -> Vec<Row> {
+fn merge_findings(nodes: &[(String, Findings)]) -> Vec<Row> {
     let mut rows: BTreeMap<(&str, &str, &str), Row> = BTreeMap::new();
     for (node, findings) in nodes {
         for Finding { check, severity, what, why, next } in &findings.rows {
@@ -115,11 +115,11 @@ fn rows(nodes: &[(String, Findings)]) -> Vec<Row> {
 }
 
 /// All nodes read their clocks within the `took` milliseconds of the request, so only a larger difference counts.
-fn clocks(nodes: &[(String, Findings)], took: u64) -> Option<Row> {
+fn check_clocks(nodes: &[(String, Findings)], took: u64) -> Option<Row> {
     let (first, early) = nodes.iter().min_by_key(|(_, findings)| findings.now)?;
     let (last, late) = nodes.iter().max_by_key(|(_, findings)| findings.now)?;
     let apart = late.now.saturating_sub(early.now);
-    (apart > took + APART).then(|| Row {
+    (apart > took + MAX_CLOCK_SKEW_MS).then(|| Row {
         check: "clocks".into(),
         severity: "warning".into(),
         what: format!("the clock of {last} is {} s ahead of {first}", apart / 1000),
@@ -129,10 +129,10 @@ fn clocks(nodes: &[(String, Findings)], took: u64) -> Option<Row> {
     })
 }
 
-async fn disagreeing(api: &mut Api) -> Result<Option<Row>, Failure> {
-    let named = api.narrow(None);
+async fn check_routes(api: &mut Api) -> Result<Option<Row>, Failure> {
+    let named = api.set_target_node(None);
     let wrong = routes::disagreements(api).await;
-    api.narrow(named);
+    api.set_target_node(named);
     let wrong = wrong?;
     let each: Vec<String> = wrong.iter().map(|(owner, node)| format!("{node} of {owner}")).collect();
     Ok((!wrong.is_empty()).then(|| Row {
@@ -152,7 +152,7 @@ fn render(rows: &[Row], checked: &[&str], nodes: usize, out: &mut dyn Write) -> 
         for line in [what, why].into_iter().filter(|text| !text.is_empty()).flat_map(|it| wrapped(&printable(it), 76)) {
             writeln!(out, "  {line}")?;
         }
-        writeln!(out, "  -> {}\n", printable(&typed(next, nodes)))?;
+        writeln!(out, "  -> {}\n", printable(&suggested_command(next, nodes)))?;
     }
     if rows.is_empty() { writeln!(out, "no problems on {nodes}") } else { writeln!(out, "{nodes} looked at") }?;
     // Nodes of earlier versions do not say what they check.
@@ -178,9 +178,9 @@ mod tests {
     }
 
     #[test]
-    fn a_finding_of_two_nodes_is_said_once_with_what_mends_it() {
+    fn shared_finding_is_printed_once_with_remedy() {
         let mut out = Vec::new();
-        render(&rows(&nodes()), &checked(&nodes()), 2, &mut out).unwrap();
+        render(&merge_findings(&nodes()), &check_names(&nodes()), 2, &mut out).unwrap();
         let expected = "WARNING: somaxconn on n1, n2
   net.core.somaxconn is 128
   clients are turned away
@@ -193,10 +193,10 @@ checked: alarms, open files
     }
 
     #[test]
-    fn clocks_differ_by_more_than_the_answers_took() {
+    fn clock_skew_allows_for_request_time() {
         let mut nodes = nodes();
         nodes[1].1.now += 4_000;
-        assert!(clocks(&nodes, 3_000).is_none(), "that may be the way");
-        assert!(clocks(&nodes, 500).unwrap().what.contains("n2 is 4 s ahead of n1"));
+        assert!(check_clocks(&nodes, 3_000).is_none(), "that may be the way");
+        assert!(check_clocks(&nodes, 500).unwrap().what.contains("n2 is 4 s ahead of n1"));
     }
 }

@@ -9,7 +9,7 @@ use proto::lists::{Rows, SUBSCRIPTIONS};
 use super::subscriptions;
 use crate::api::{Api, Scope};
 use crate::failure::Failure;
-use crate::lists::{self, Selection, Wanted};
+use crate::lists::{self, ListQuery, Selection};
 use crate::session::Session;
 
 const PREFIX: &str = "$exclusive/";
@@ -40,8 +40,8 @@ impl Exclusive {
     pub(crate) async fn run(self, session: &mut Session<'_>) -> Result<(), Failure> {
         match self {
             Self::List(selection) => {
-                let all = Wanted::all(&SUBSCRIPTIONS, Question::Subscriptions);
-                let all = Wanted { none: Some("No exclusive subscriptions."), ..all };
+                let all = ListQuery::all(&SUBSCRIPTIONS, Question::Subscriptions);
+                let all = ListQuery { empty_text: Some("No exclusive subscriptions."), ..all };
                 lists::list(session, all, &selection.and(CONDITION)).await
             }
             Self::Delete { topic } => delete(session, topic).await,

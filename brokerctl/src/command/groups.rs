@@ -8,7 +8,7 @@ use proto::admin::{Identities, IdentityAbout, IdentityOrder, IdentityQuestion};
 use serde::Serialize;
 
 use super::names;
-use super::users::changes::{self, Whose};
+use super::users::changes::{self, TenantArg};
 use super::users::rates::Rates;
 use crate::api::Api;
 use crate::args::Format;
@@ -46,14 +46,14 @@ pub(crate) enum Groups {
         #[arg(long, default_value = "", hide_default_value = true)]
         label: String,
         #[command(flatten)]
-        whose: Whose,
+        whose: TenantArg,
         #[command(flatten)]
         rates: Rates,
     },
     /// List all groups
     #[command(after_help = "Example:
   brokerctl groups list")]
-    List(Whose),
+    List(TenantArg),
     /// Show the rules of a group
     #[command(after_help = "Example:
   brokerctl groups show sensors")]
@@ -61,7 +61,7 @@ pub(crate) enum Groups {
         /// Name of the group
         name: String,
         #[command(flatten)]
-        whose: Whose,
+        whose: TenantArg,
     },
     /// Delete a group
     ///
@@ -72,7 +72,7 @@ pub(crate) enum Groups {
         /// Name of the group
         name: String,
         #[command(flatten)]
-        whose: Whose,
+        whose: TenantArg,
     },
 }
 
@@ -88,7 +88,7 @@ struct Group {
 
 impl Groups {
     pub(crate) async fn run(self, session: &mut Session<'_>) -> Result<(), Failure> {
-        let order = |what: What, name, whose: Whose| IdentityOrder {
+        let order = |what: What, name, whose: TenantArg| IdentityOrder {
             what: what.into(),
             tenant: whose.tenant,
             kind: "group".into(),
@@ -98,19 +98,19 @@ impl Groups {
         match self {
             Self::Set { name, file, label, rates, whose } => {
                 let rules = file.as_deref().map(rules::read).transpose()?.unwrap_or_default();
-                let about = Some(rates.of(IdentityAbout { label, rules, ..IdentityAbout::default() }));
-                changes::order(session, IdentityOrder { about, ..order(What::Edit, name, whose) }).await
+                let about = Some(rates.apply(IdentityAbout { label, rules, ..IdentityAbout::default() }));
+                changes::apply(session, IdentityOrder { about, ..order(What::Edit, name, whose) }).await
             }
-            Self::Delete { name, whose } => changes::order(session, order(What::Delete, name, whose)).await,
+            Self::Delete { name, whose } => changes::apply(session, order(What::Delete, name, whose)).await,
             Self::List(whose) => list(session, whose.tenant).await,
             Self::Show { name, whose } => show(session, name, whose.tenant).await,
         }
     }
 }
 
-async fn page(api: &mut Api, question: IdentityQuestion) -> Result<(Vec<Group>, String), Failure> {
+async fn fetch_page(api: &mut Api, question: IdentityQuestion) -> Result<(Vec<Group>, String), Failure> {
     let question = IdentityQuestion { kind: "group".into(), ..question };
-    let Answer::Identities(Identities { rows, next }) = api.ask_here(Question::Identities(question)).await? else {
+    let Answer::Identities(Identities { rows, next }) = api.ask_local(Question::Identities(question)).await? else {
         return Err(Failure::unexpected());
     };
     let group = |row: proto::admin::Identity| {
@@ -126,7 +126,8 @@ async fn list(session: &mut Session<'_>, tenant: String) -> Result<(), Failure> 
     let (mut groups, mut after) = (Vec::new(), String::new());
     loop {
         let (rows, next) =
-            page(&mut api, IdentityQuestion { after, tenant: tenant.clone(), ..IdentityQuestion::default() }).await?;
+            fetch_page(&mut api, IdentityQuestion { after, tenant: tenant.clone(), ..IdentityQuestion::default() })
+                .await?;
         groups.extend(rows);
         after = next;
         if after.is_empty() {
@@ -151,9 +152,11 @@ async fn list(session: &mut Session<'_>, tenant: String) -> Result<(), Failure> 
 
 async fn show(session: &mut Session<'_>, name: String, tenant: String) -> Result<(), Failure> {
     let mut api = Api::connect(&session.global).await?;
-    let (rows, _) =
-        page(&mut api, IdentityQuestion { name: name.clone(), tenant: tenant.clone(), ..IdentityQuestion::default() })
-            .await?;
+    let (rows, _) = fetch_page(
+        &mut api,
+        IdentityQuestion { name: name.clone(), tenant: tenant.clone(), ..IdentityQuestion::default() },
+    )
+    .await?;
     let Some(group) = rows.into_iter().next() else { return Err(names::unknown_group(&mut api, &tenant, &name).await) };
     if session.global.output == Format::Json {
         return json(session.out, &group);

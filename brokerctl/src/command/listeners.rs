@@ -8,7 +8,7 @@ use proto::lists::LISTENERS;
 use crate::api::{Api, Scope};
 use crate::args::Format;
 use crate::failure::Failure;
-use crate::lists::{self, Selection, Wanted};
+use crate::lists::{self, ListQuery, Selection};
 use crate::output::json;
 use crate::session::Session;
 
@@ -25,11 +25,11 @@ pub(crate) struct Listeners {
     #[command(flatten)]
     selection: Selection,
     #[command(subcommand)]
-    what: Option<What>,
+    what: Option<Action>,
 }
 
 #[derive(Debug, Subcommand)]
-enum What {
+enum Action {
     /// List the listeners; same as `listeners`
     #[command(after_help = lists::help(&LISTENERS, "Example:
   brokerctl listeners list --sort -current_conn"))]
@@ -79,24 +79,24 @@ struct Id {
 impl Listeners {
     pub(crate) async fn run(self, session: &mut Session<'_>) -> Result<(), Failure> {
         match self.what {
-            None => rows(session, &self.selection).await,
-            Some(What::List(selection)) => rows(session, &selection).await,
-            Some(What::Start(id)) => order(session, id, Order::Start, None).await,
-            Some(What::Enable { id, yes }) => enable(session, id, yes).await,
-            Some(What::Disable(id)) => enable(session, id, false).await,
-            Some(What::Stop(id)) => order(session, id, Order::Stop, None).await,
-            Some(What::Restart(id)) => order(session, id, Order::Restart, None).await,
-            Some(What::Drain(id)) => order(session, id, Order::Drain, None).await,
+            None => list(session, &self.selection).await,
+            Some(Action::List(selection)) => list(session, &selection).await,
+            Some(Action::Start(id)) => send_order(session, id, Order::Start, None).await,
+            Some(Action::Enable { id, yes }) => enable(session, id, yes).await,
+            Some(Action::Disable(id)) => enable(session, id, false).await,
+            Some(Action::Stop(id)) => send_order(session, id, Order::Stop, None).await,
+            Some(Action::Restart(id)) => send_order(session, id, Order::Restart, None).await,
+            Some(Action::Drain(id)) => send_order(session, id, Order::Drain, None).await,
         }
     }
 
     pub(super) const fn has_rows(&self) -> bool {
-        matches!(self.what, None | Some(What::List(_)))
+        matches!(self.what, None | Some(Action::List(_)))
     }
 }
 
-async fn rows(session: &mut Session<'_>, selection: &Selection) -> Result<(), Failure> {
-    lists::list(session, Wanted::all(&LISTENERS, |_| Question::Listeners(Nothing {})), selection).await
+async fn list(session: &mut Session<'_>, selection: &Selection) -> Result<(), Failure> {
+    lists::list(session, ListQuery::all(&LISTENERS, |_| Question::Listeners(Nothing {})), selection).await
 }
 
 /// Also prints how long the change lasts, because `emqx_ctl` makes it permanent.
@@ -107,12 +107,12 @@ async fn enable(session: &mut Session<'_>, id: Id, yes: bool) -> Result<(), Fail
         true => (Order::Start, "already_started", "is already running"),
         false => (Order::Stop, "not_started", "is already stopped"),
     };
-    order(session, id, what, Some((is_so, said))).await?;
+    send_order(session, id, what, Some((is_so, said))).await?;
     Ok(writeln!(session.err, "this lasts until the node restarts: for a permanent change, edit its configuration")?)
 }
 
 /// Prints the messages of `emqx_ctl`. `is_so` holds the refusal that counts as success, and its message.
-async fn order(
+async fn send_order(
     session: &mut Session<'_>,
     Id { id }: Id,
     what: Order,
@@ -127,9 +127,9 @@ async fn order(
     };
     let mut api = Api::connect(&session.global).await?;
     let question = Question::Listener(ListenerOrder { id: id.clone(), what: what.into() });
-    let gathered = api.ask_all(Scope::Here, question).await?;
+    let gathered = api.ask_all(Scope::Local, question).await?;
     let Some((_, Answer::Ordered(ordered))) = gathered.answers.first() else {
-        return gathered.complete().and(Err(Failure::unexpected()));
+        return gathered.ensure_complete().and(Err(Failure::unexpected()));
     };
     if !ordered.is_found {
         return Err(Failure::NotFound(format!(

@@ -58,7 +58,7 @@ pub(crate) struct LogLevel {
     /// debug or trace; `off` stops logging a client, user or address
     level: Option<String>,
     #[command(flatten)]
-    whose: Whose,
+    whose: LogTarget,
     /// Duration, such as 30s or 2h; at most a day
     #[arg(long = "for", value_name = "TIME", default_value = "10m", value_parser = duration)]
     lasts: Duration,
@@ -67,7 +67,7 @@ pub(crate) struct LogLevel {
 /// The subject of the extra logging.
 #[derive(Debug, Args)]
 #[group(id = "whose", multiple = false)]
-pub(crate) struct Whose {
+pub(crate) struct LogTarget {
     /// Log one module, such as cluster or worker::connect (see docs/contributing/modules.md).
     /// The module `clients` logs connects and disconnects
     #[arg(long = "module", alias = "room", value_name = "MODULE", requires = "level")]
@@ -90,7 +90,9 @@ impl Log {
             Self::SetLevel { level } | Self::PrimaryLevel { level: Some(level) } if level.trim().is_empty() => {
                 return Err(Failure::Usage("the level is empty: give one, such as info or debug".into()));
             }
-            Self::SetLevel { level } | Self::PrimaryLevel { level: Some(level) } => known(level.trim()).to_owned(),
+            Self::SetLevel { level } | Self::PrimaryLevel { level: Some(level) } => {
+                translate_level(level.trim()).to_owned()
+            }
         };
         let changes = !filter.is_empty();
         let mut api = Api::connect(&session.global).await?;
@@ -109,14 +111,14 @@ impl Log {
             }
         }
         if changes {
-            gathered.print_absent(session.err)?;
+            gathered.print_down_nodes(session.err)?;
         }
-        gathered.complete()
+        gathered.ensure_complete()
     }
 }
 
 /// Translates the log levels of `emqx_ctl`.
-fn known(level: &str) -> &str {
+fn translate_level(level: &str) -> &str {
     match level {
         "warning" => "warn",
         "notice" => "info",
@@ -128,13 +130,13 @@ fn known(level: &str) -> &str {
 }
 
 #[derive(Debug, Serialize)]
-struct Logged {
+struct NodeLogging {
     filter: String,
-    more: Vec<More>,
+    more: Vec<Override>,
 }
 
 #[derive(Debug, Serialize)]
-struct More {
+struct Override {
     what: String,
     level: String,
     /// Milliseconds since 1970.
@@ -142,7 +144,7 @@ struct More {
 }
 
 /// Pairs of node name and the subject of a log override.
-fn logged(answers: &[(String, Answer)]) -> BTreeSet<(String, String)> {
+fn overrides(answers: &[(String, Answer)]) -> BTreeSet<(String, String)> {
     let mut all = BTreeSet::new();
     for (node, answer) in answers {
         if let Answer::LogsMore(logs) = answer {
@@ -154,11 +156,11 @@ fn logged(answers: &[(String, Answer)]) -> BTreeSet<(String, String)> {
 
 impl LogLevel {
     pub(crate) async fn run(self, session: &mut Session<'_>) -> Result<(), Failure> {
-        let Whose { room, client, user, address } = self.whose;
+        let LogTarget { room, client, user, address } = self.whose;
         let of = [("client", client), ("user", user), ("address", address)];
         let of = of.into_iter().find_map(|(kind, value)| Some((kind, value?))).unwrap_or_default();
         let order = LogOrder {
-            level: self.level.as_deref().map(|level| known(level).to_owned()).unwrap_or_default(),
+            level: self.level.as_deref().map(|level| translate_level(level).to_owned()).unwrap_or_default(),
             room: room.unwrap_or_default(),
             kind: of.0.into(),
             value: of.1,
@@ -169,36 +171,37 @@ impl LogLevel {
         let subject = format!("{} `{}`", order.kind, order.value);
         // Nodes answer with what they still log, so only a comparison shows whether `off` has ended anything.
         let before = if order.level == "off" && !order.kind.is_empty() {
-            Some(logged(&api.ask_all(Scope::Cluster, Question::LogMore(LogOrder::default())).await?.answers))
+            Some(overrides(&api.ask_all(Scope::Cluster, Question::LogMore(LogOrder::default())).await?.answers))
         } else {
             None
         };
         let mut gathered = api.ask_all(Scope::Cluster, Question::LogMore(order)).await?;
-        if gathered.silent().is_empty() && before.is_some_and(|before| before.is_subset(&logged(&gathered.answers))) {
+        if gathered.silent().is_empty() && before.is_some_and(|before| before.is_subset(&overrides(&gathered.answers)))
+        {
             let list = "`brokerctl node log-level` shows the extra logging";
             return Err(gathered.not_found(format!("no node logs the {subject}: {list}")));
         }
         let mut nodes = BTreeMap::new();
         for (node, answer) in std::mem::take(&mut gathered.answers) {
             let Answer::LogsMore(logs) = answer else { return Err(Failure::unexpected()) };
-            let more = logs.rows.into_iter().map(|row| More { what: row.what, level: row.level, until: row.until });
-            nodes.insert(node, Logged { filter: logs.filter, more: more.collect() });
+            let more = logs.rows.into_iter().map(|row| Override { what: row.what, level: row.level, until: row.until });
+            nodes.insert(node, NodeLogging { filter: logs.filter, more: more.collect() });
         }
         match session.global.output {
             Format::Json => json(session.out, &nodes)?,
             Format::Table => {
                 for (node, logged) in &nodes {
                     writeln!(session.out, "{}: {}", printable(node), printable(&logged.filter))?;
-                    for More { what, level, until } in &logged.more {
+                    for Override { what, level, until } in &logged.more {
                         writeln!(session.out, "  {} at {level} until {}", printable(what), rfc3339(*until))?;
                     }
                 }
             }
         }
         if changes {
-            gathered.print_absent(session.err)?;
+            gathered.print_down_nodes(session.err)?;
         }
-        gathered.agreed().map_err(|failure| match failure {
+        gathered.ensure_accepted().map_err(|failure| match failure {
             Failure::Failed(why) if why.starts_with("there is no module") || why.starts_with("there is no room") => {
                 Failure::NotFound(why)
             }

@@ -8,9 +8,14 @@ use proto::similar;
 use crate::api::Api;
 use crate::failure::Failure;
 
-async fn page(api: &mut Api, kind: &str, tenant: &str, question: IdentityQuestion) -> Result<Identities, Failure> {
+async fn fetch_page(
+    api: &mut Api,
+    kind: &str,
+    tenant: &str,
+    question: IdentityQuestion,
+) -> Result<Identities, Failure> {
     let question = IdentityQuestion { kind: kind.into(), tenant: tenant.into(), ..question };
-    match api.ask_here(Question::Identities(question)).await? {
+    match api.ask_local(Question::Identities(question)).await? {
         Answer::Identities(page) => Ok(page),
         _ => Err(Failure::unexpected()),
     }
@@ -20,7 +25,7 @@ async fn page(api: &mut Api, kind: &str, tenant: &str, question: IdentityQuestio
 pub(super) async fn require_groups(api: &mut Api, tenant: &str, groups: &[String]) -> Result<(), Failure> {
     for name in groups.iter().filter(|name| !name.is_empty()) {
         let question = IdentityQuestion { name: name.clone(), ..IdentityQuestion::default() };
-        if page(api, "group", tenant, question).await?.rows.is_empty() {
+        if fetch_page(api, "group", tenant, question).await?.rows.is_empty() {
             return Err(unknown_group(api, tenant, name).await);
         }
     }
@@ -29,7 +34,7 @@ pub(super) async fn require_groups(api: &mut Api, tenant: &str, groups: &[String
 
 /// The error for a group that does not exist. Looks for a similar name among the first thousand groups.
 pub(super) async fn unknown_group(api: &mut Api, tenant: &str, name: &str) -> Failure {
-    let groups = page(api, "group", tenant, IdentityQuestion::default()).await.unwrap_or_default().rows;
+    let groups = fetch_page(api, "group", tenant, IdentityQuestion::default()).await.unwrap_or_default().rows;
     let of_tenant = if tenant.is_empty() { String::new() } else { format!(" in the tenant `{tenant}`") };
     let advice = match similar::nearest(name, groups.iter().map(|group| group.name.as_str())) {
         Some(guess) => format!("did you mean `{guess}`?"),
@@ -41,7 +46,7 @@ pub(super) async fn unknown_group(api: &mut Api, tenant: &str, name: &str) -> Fa
 /// Fails if no token can have this name: it is not a user, and no node accepts tokens.
 pub(super) async fn require_token_user(api: &mut Api, tenant: &str, name: &str) -> Result<(), Failure> {
     let question = IdentityQuestion { name: name.into(), ..IdentityQuestion::default() };
-    if !page(api, "identity", tenant, question).await?.rows.is_empty() {
+    if !fetch_page(api, "identity", tenant, question).await?.rows.is_empty() {
         return Ok(());
     }
     let gathered = api.gather_from_all(Question::Settings(Nothing {})).await?;
@@ -60,7 +65,7 @@ pub(super) async fn require_tenant(api: &mut Api, tenant: &str) -> Result<(), Fa
         return Ok(());
     }
     for kind in ["identity", "group", "user"] {
-        if !page(api, kind, tenant, IdentityQuestion::default()).await?.rows.is_empty() {
+        if !fetch_page(api, kind, tenant, IdentityQuestion::default()).await?.rows.is_empty() {
             return Ok(());
         }
     }

@@ -5,8 +5,8 @@ use proto::admin::{Drain, DrainOrder};
 use super::log::LogLevel;
 use crate::api::Api;
 use crate::args::Format;
+use crate::drain::{self, DrainRow, NodeReports};
 use crate::failure::Failure;
-use crate::moving::{self, DrainRow, Sights};
 use crate::output::json;
 use crate::session::Session;
 use crate::text::printable;
@@ -46,7 +46,7 @@ pub(crate) enum Node {
 #[derive(Debug, clap::Args)]
 pub(crate) struct DrainArgs {
     #[command(flatten)]
-    away: Away,
+    away: MoveArgs,
     /// Return immediately, without waiting for all clients to leave
     #[arg(long)]
     no_wait: bool,
@@ -56,16 +56,16 @@ pub(crate) struct DrainArgs {
 }
 
 impl DrainArgs {
-    pub(crate) const fn begin(away: Away) -> Self {
+    pub(crate) const fn without_waiting(away: MoveArgs) -> Self {
         Self { away, no_wait: true, stop: false }
     }
 }
 
 /// The destination and the rate of a drain.
 #[derive(Debug, clap::Args)]
-pub(crate) struct Away {
+pub(crate) struct MoveArgs {
     /// Clients to move per second [default: node.drain_rate of the node]
-    #[arg(long, value_name = "N/s", value_parser = moving::rate)]
+    #[arg(long, value_name = "N/s", value_parser = drain::parse_rate)]
     pub(crate) rate: Option<u32>,
     /// Move clients only to these members [default: all others]
     #[arg(long, value_name = "NODE", value_delimiter = ',')]
@@ -78,19 +78,19 @@ impl Node {
             return log_level.run(session).await; // asks all nodes, like `log`
         }
         let mut api = Api::connect(&session.global).await?;
-        let sights = Sights::gather(&mut api).await?;
-        let node = moving::target(session, &sights);
+        let sights = NodeReports::gather(&mut api).await?;
+        let node = drain::target(session, &sights);
         let what = match &self {
             Self::Drain(args) if !args.stop => {
                 let begun = drain(session, &mut api, &sights, &args.away, false).await?;
-                let drain = if args.no_wait { begun } else { moving::wait(session, &mut api, &node).await? };
+                let drain = if args.no_wait { begun } else { drain::wait(session, &mut api, &node).await? };
                 return print(session, &node, drain);
             }
             Self::Drain(_) | Self::Undrain => What::Stop,
             Self::Status | Self::LogLevel(_) => What::Status,
         };
         let order = DrainOrder { what: what.into(), ..DrainOrder::default() };
-        let drain = moving::order(&mut api, &node, order).await?;
+        let drain = drain::send_order(&mut api, &node, order).await?;
         print(session, &node, drain)
     }
 }
@@ -98,11 +98,11 @@ impl Node {
 pub(crate) async fn drain(
     session: &mut Session<'_>,
     api: &mut Api,
-    sights: &Sights,
-    away: &Away,
+    sights: &NodeReports,
+    away: &MoveArgs,
     is_for_good: bool,
 ) -> Result<Drain, Failure> {
-    let node = moving::target(session, sights);
+    let node = drain::target(session, sights);
     let others = sights.others(&node, &away.to)?;
     if others.is_empty() {
         writeln!(session.err, "no other member accepts clients: those of {} cannot move", printable(&node))?;
@@ -110,13 +110,13 @@ pub(crate) async fn drain(
     let order = DrainOrder {
         what: What::Start.into(),
         rate: away.rate.unwrap_or(0),
-        references: moving::references(&others),
+        references: drain::references(&others),
         clients: 0,
         is_for_good,
         is_rebalance: false,
         heirs: others.iter().map(|(name, _)| name.clone()).collect(),
     };
-    let begun = moving::order(api, &node, order).await?;
+    let begun = drain::send_order(api, &node, order).await?;
     let seconds = begun.connected.div_ceil(u64::from(begun.rate.max(1)));
     let (node_shown, connected, rate) = (printable(&node), begun.connected, begun.rate);
     writeln!(session.err, "{node_shown}: moving {connected} clients at {rate}/s, in about {seconds} s")?;

@@ -10,16 +10,16 @@ use proto::admin::node_question::Question;
 use proto::admin::{DrainOrder, Nothing, QueryMove, QueryRebalance, Sight, query_request};
 use serde::Serialize;
 
-use super::node::{Away, DrainArgs, Node};
+use super::node::{DrainArgs, MoveArgs, Node};
 use crate::api::Api;
 use crate::args::Format;
+use crate::drain::{self, DrainRow, NodeReports};
 use crate::failure::Failure;
-use crate::moving::{self, DrainRow, Sights};
 use crate::output::json;
 use crate::session::Session;
 use crate::text::printable;
-pub(super) use plan::crowded_node;
-use plan::{Move, Thresholds, Transfer, names};
+pub(super) use plan::overloaded_node;
+use plan::{Move, Thresholds, Transfer, split_names};
 
 /// Spread clients, sessions and bridges over the nodes
 #[derive(Debug, Subcommand)]
@@ -57,7 +57,7 @@ pub(crate) enum Rebalance {
         #[command(flatten)]
         thresholds: Thresholds,
         /// Clients to move per second from each node [default: node.drain_rate of the node]
-        #[arg(long, value_name = "N/s", value_parser = moving::rate, alias = "conn-evict-rate")]
+        #[arg(long, value_name = "N/s", value_parser = drain::parse_rate, alias = "conn-evict-rate")]
         rate: Option<u32>,
     },
     /// Show the progress of each node
@@ -73,22 +73,22 @@ pub(crate) enum Rebalance {
 impl Rebalance {
     pub(crate) async fn run(self, session: &mut Session<'_>) -> Result<(), Failure> {
         if let Self::Start { evacuation: true, to, rate, .. } = self {
-            return Node::Drain(DrainArgs::begin(Away { rate, to: names(&to) })).run(session).await;
+            return Node::Drain(DrainArgs::without_waiting(MoveArgs { rate, to: split_names(&to) })).run(session).await;
         }
         if session.global.node.is_some() {
             return Err(Failure::Usage("a rebalance applies to the whole cluster: leave out --node".into()));
         }
         let mut api = Api::connect(&session.global).await?;
-        let sights = Sights::gather(&mut api).await?;
+        let sights = NodeReports::gather(&mut api).await?;
         match self {
             Self::Plan(thresholds) => {
                 Plan::new(&mut api, &sights, &thresholds).await?.print(session)?;
-                sights.complete()
+                sights.ensure_complete()
             }
             Self::Start { thresholds, rate, .. } => start(session, &mut api, &sights, &thresholds, rate).await,
             Self::Status => {
                 status(session, &sights)?;
-                sights.complete()
+                sights.ensure_complete()
             }
             Self::Stop => stop(session, &mut api, &sights).await,
         }
@@ -104,7 +104,7 @@ struct Plan {
 }
 
 impl Plan {
-    async fn new(api: &mut Api, sights: &Sights, thresholds: &Thresholds) -> Result<Self, Failure> {
+    async fn new(api: &mut Api, sights: &NodeReports, thresholds: &Thresholds) -> Result<Self, Failure> {
         let moves = thresholds.plan(sights)?;
         let rows =
             |(node, answer)| if let Answer::Bridges(bridges) = answer { Some((node, bridges.rows)) } else { None };
@@ -144,11 +144,10 @@ impl Plan {
     }
 
     /// Returns false if the node's version moves only clients.
-    async fn start_on(&self, api: &mut Api, sights: &Sights, from: &str, rate: u32) -> Result<bool, Failure> {
+    async fn start_on(&self, api: &mut Api, sights: &NodeReports, from: &str, rate: u32) -> Result<bool, Failure> {
         let own = || self.moves.iter().filter(|one| one.from == from);
         let to: Vec<String> = own().map(|one| one.to.clone()).collect();
-        let (references, clients) =
-            (moving::references(&sights.others(from, &to)?), own().map(|one| one.clients).sum());
+        let (references, clients) = (drain::references(&sights.others(from, &to)?), own().map(|one| one.clients).sum());
         let mut part = QueryRebalance::default();
         (part.rate, part.references, part.clients) = (rate, references.clone(), clients);
         for transfer in self.transfers.iter().filter(|one| one.from == from) {
@@ -163,7 +162,7 @@ impl Plan {
             return Ok(true);
         }
         if clients > 0 {
-            moving::order(
+            drain::send_order(
                 api,
                 from,
                 DrainOrder { what: What::Start.into(), rate, references, clients, ..DrainOrder::default() },
@@ -177,14 +176,14 @@ impl Plan {
 async fn start(
     session: &mut Session<'_>,
     api: &mut Api,
-    sights: &Sights,
+    sights: &NodeReports,
     thresholds: &Thresholds,
     rate: Option<u32>,
 ) -> Result<(), Failure> {
     if sights.nodes.iter().any(|(_, sight)| is_shedding(sight)) {
         return Err(Failure::Failed("Rebalance is already enabled".into()));
     }
-    sights.complete()?; // an unresponsive node may have too many clients, or already be moving some
+    sights.ensure_complete()?; // an unresponsive node may have too many clients, or already be moving some
     let mut plan = Plan::new(api, sights, thresholds).await?;
     if session.global.output == Format::Table {
         plan.print(session)?;
@@ -219,7 +218,7 @@ fn is_shedding(sight: &Sight) -> bool {
     sight.drain.as_ref().is_some_and(|drain| drain.state == "shedding")
 }
 
-fn status(session: &mut Session<'_>, sights: &Sights) -> Result<(), Failure> {
+fn status(session: &mut Session<'_>, sights: &NodeReports) -> Result<(), Failure> {
     let row = |(name, sight): &(String, Sight)| DrainRow::new(name, sight.drain.clone().unwrap_or_default());
     let rows: Vec<DrainRow> = sights.nodes.iter().map(row).collect();
     if session.global.output == Format::Json {
@@ -232,15 +231,15 @@ fn status(session: &mut Session<'_>, sights: &Sights) -> Result<(), Failure> {
     table.flush()
 }
 
-async fn stop(session: &mut Session<'_>, api: &mut Api, sights: &Sights) -> Result<(), Failure> {
+async fn stop(session: &mut Session<'_>, api: &mut Api, sights: &NodeReports) -> Result<(), Failure> {
     let shedding: Vec<&str> =
         sights.nodes.iter().filter(|(_, sight)| is_shedding(sight)).map(|(name, _)| name.as_str()).collect();
     if shedding.is_empty() {
-        sights.complete()?;
+        sights.ensure_complete()?;
         return Err(Failure::Failed("Rebalance is already disabled".into()));
     }
     let (stopped, failed) = stop_all(api, &shedding).await;
-    let done = failed.into_iter().next().map_or_else(|| sights.complete(), |(_, why)| Err(why));
+    let done = failed.into_iter().next().map_or_else(|| sights.ensure_complete(), |(_, why)| Err(why));
     match session.global.output {
         Format::Json => json(session.out, &serde_json::json!({ "stopped": stopped }))?,
         Format::Table if done.is_ok() => writeln!(session.out, "Rebalance stopped")?,
@@ -254,7 +253,7 @@ async fn stop_all(api: &mut Api, nodes: &[&str]) -> (Vec<String>, Vec<(String, F
     let (mut stopped, mut failed) = (Vec::new(), Vec::new());
     for node in nodes {
         let order = DrainOrder { what: What::Stop.into(), is_rebalance: true, ..DrainOrder::default() };
-        match moving::order(api, node, order).await {
+        match drain::send_order(api, node, order).await {
             Ok(_) => stopped.push((*node).to_owned()),
             Err(why) => failed.push(((*node).to_owned(), why)),
         }

@@ -11,7 +11,7 @@ use serde::Serialize;
 use crate::api::{Api, Scope};
 use crate::args::Format;
 use crate::failure::Failure;
-use crate::lists::{self, Selection, Wanted};
+use crate::lists::{self, ListQuery, Selection};
 use crate::output::{json, pairs};
 use crate::payload;
 use crate::session::Session;
@@ -79,7 +79,7 @@ impl Retainer {
         match self {
             Self::Info => info(session).await,
             Self::Topics { topic_filter, size, selection } => {
-                let mut wanted = Wanted { is_replicated: true, ..Wanted::all(&RETAINED, Question::Retained) };
+                let mut wanted = ListQuery { is_replicated: true, ..ListQuery::all(&RETAINED, Question::Retained) };
                 match (topic_filter, size) {
                     (Some(start), Some(size)) => {
                         let start = start.parse().ok().filter(|start: &u64| *start > 0);
@@ -127,7 +127,7 @@ async fn info(session: &mut Session<'_>) -> Result<(), Failure> {
         });
     }
     render_info(&rows, session.global.output, session.layout(), session.out)?;
-    gathered.complete()
+    gathered.ensure_complete()
 }
 
 fn render_info(rows: &[InfoRow], format: Format, layout: Layout, out: &mut dyn Write) -> Result<(), Failure> {
@@ -148,7 +148,7 @@ async fn show(session: &mut Session<'_>, topic: String, is_raw: bool) -> Result<
         return Err(Failure::Usage(format!("`{topic}` is not a topic: list filters with `brokerctl retainer topics`")));
     }
     let mut api = Api::connect(&session.global).await?;
-    let mut gathered = api.ask_all(Scope::Here, Question::RetainedMessage(topic.clone())).await?;
+    let mut gathered = api.ask_all(Scope::Local, Question::RetainedMessage(topic.clone())).await?;
     let message = match gathered.answers.pop() {
         Some((_, Answer::RetainedMessage(message))) if !message.is_missing => message,
         _ => return Err(gathered.not_found(not_retained(&topic))),
@@ -210,11 +210,11 @@ async fn clean(session: &mut Session<'_>, filter: Option<String>) -> Result<(), 
         Format::Table if document.removed == 1 => writeln!(session.out, "removed 1 retained message")?,
         Format::Table => writeln!(session.out, "removed {} retained messages", document.removed)?,
     }
-    gathered.print_absent(session.err)?;
+    gathered.print_down_nodes(session.err)?;
     if !trouble.is_empty() {
         return Err(Failure::Failed(trouble.join("; ")));
     }
-    gathered.complete()
+    gathered.ensure_complete()
 }
 
 #[cfg(test)]

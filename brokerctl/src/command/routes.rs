@@ -19,7 +19,7 @@ use crate::output::json;
 use crate::session::Session;
 
 /// Route changes arrive within this time. A difference that lasts longer is an error.
-const SETTLE: Duration = Duration::from_secs(1);
+const SETTLE_TIME: Duration = Duration::from_secs(1);
 
 /// List routes, and check that all nodes agree on them
 #[derive(Debug, Subcommand)]
@@ -92,17 +92,17 @@ async fn check(session: &mut Session<'_>, fix: bool) -> Result<(), Failure> {
         return Err(Failure::Usage("`routes check` compares all nodes: leave out --node".into()));
     }
     let mut api = Api::connect(&session.global).await?;
-    let (all, silent_at_first) = sums(&mut api).await?;
-    let mut suspects = suspects(&all);
+    let (all, silent_at_first) = fetch_checksums(&mut api).await?;
+    let mut suspects = mismatches(&all);
     let mut differences = BTreeSet::new();
     if !suspects.is_empty() {
-        tokio::time::sleep(SETTLE).await;
-        let again = self::suspects(&sums(&mut api).await?.0);
+        tokio::time::sleep(SETTLE_TIME).await;
+        let again = self::mismatches(&fetch_checksums(&mut api).await?.0);
         suspects.retain(|pair| again.contains(pair));
-        let first = differing(&mut api, &suspects).await?;
+        let first = diff_routes(&mut api, &suspects).await?;
         if !first.is_empty() {
-            tokio::time::sleep(SETTLE).await;
-            let second = differing(&mut api, &suspects).await?;
+            tokio::time::sleep(SETTLE_TIME).await;
+            let second = diff_routes(&mut api, &suspects).await?;
             differences = first.intersection(&second).cloned().collect();
         }
     }
@@ -114,7 +114,7 @@ async fn check(session: &mut Session<'_>, fix: bool) -> Result<(), Failure> {
             api.ask_one(node, Question::RoutesFix(owner.to_owned())).await?;
         }
     }
-    let (all, silent) = sums(&mut api).await?;
+    let (all, silent) = fetch_checksums(&mut api).await?;
     let silent = silent_at_first.and(silent);
     let routes = all.values().filter_map(|sums| sums.live.as_ref()).map(|live| live.routes).sum();
     let report = Report {
@@ -133,29 +133,29 @@ async fn check(session: &mut Session<'_>, fix: bool) -> Result<(), Failure> {
     }
 }
 
-/// Pairs of owner and holder that disagree on the owner's routes, even after [`SETTLE`].
+/// Pairs of owner and holder that disagree on the owner's routes, even after [`SETTLE_TIME`].
 pub(super) async fn disagreements(api: &mut Api) -> Result<BTreeSet<(String, String)>, Failure> {
-    let mut wrong = suspects(&sums(api).await?.0);
+    let mut wrong = mismatches(&fetch_checksums(api).await?.0);
     if !wrong.is_empty() {
-        tokio::time::sleep(SETTLE).await;
-        let again = suspects(&sums(api).await?.0);
+        tokio::time::sleep(SETTLE_TIME).await;
+        let again = mismatches(&fetch_checksums(api).await?.0);
         wrong.retain(|pair| again.contains(pair));
     }
     Ok(wrong)
 }
 
-type Sums = BTreeMap<String, RouteSums>;
+type Checksums = BTreeMap<String, RouteSums>;
 
-async fn sums(api: &mut Api) -> Result<(Sums, Result<(), Failure>), Failure> {
+async fn fetch_checksums(api: &mut Api) -> Result<(Checksums, Result<(), Failure>), Failure> {
     let mut gathered = api.ask_again(Scope::Cluster, Question::RouteSums(Nothing {})).await?;
     let sums = std::mem::take(&mut gathered.answers).into_iter().filter_map(|(node, answer)| match answer {
         Answer::RouteSums(sums) => Some((node, sums)),
         _ => None,
     });
-    Ok((sums.collect(), gathered.complete()))
+    Ok((sums.collect(), gathered.ensure_complete()))
 }
 
-fn suspects(all: &Sums) -> BTreeSet<(String, String)> {
+fn mismatches(all: &Checksums) -> BTreeSet<(String, String)> {
     let is_same = |a: &RouteSum, b: &RouteSum| (a.routes, &a.hash) == (b.routes, &b.hash);
     let mut suspects = BTreeSet::new();
     for (owner, sums) in all {
@@ -173,19 +173,19 @@ fn suspects(all: &Sums) -> BTreeSet<(String, String)> {
     suspects
 }
 
-async fn differing(api: &mut Api, suspects: &BTreeSet<(String, String)>) -> Result<BTreeSet<Difference>, Failure> {
+async fn diff_routes(api: &mut Api, suspects: &BTreeSet<(String, String)>) -> Result<BTreeSet<Difference>, Failure> {
     let mut differences = BTreeSet::new();
     let mut live: BTreeMap<&str, BTreeSet<String>> = BTreeMap::new();
     for (owner, node) in suspects {
         if !live.contains_key(owner.as_str()) {
-            live.insert(owner, routes(api, owner, owner).await?);
+            live.insert(owner, fetch_routes(api, owner, owner).await?);
         }
         if owner == node {
             let topic = "(what it announces)".to_owned();
             differences.insert(Difference { owner: owner.clone(), node: node.clone(), topic, what: "stale" });
             continue;
         }
-        let (held, wanted) = (routes(api, node, owner).await?, &live[owner.as_str()]);
+        let (held, wanted) = (fetch_routes(api, node, owner).await?, &live[owner.as_str()]);
         let one =
             |topic: &String, what| Difference { owner: owner.clone(), node: node.clone(), topic: topic.clone(), what };
         differences.extend(wanted.difference(&held).map(|topic| one(topic, "missing")));
@@ -194,7 +194,7 @@ async fn differing(api: &mut Api, suspects: &BTreeSet<(String, String)>) -> Resu
     Ok(differences)
 }
 
-async fn routes(api: &mut Api, node: &str, owner: &str) -> Result<BTreeSet<String>, Failure> {
+async fn fetch_routes(api: &mut Api, node: &str, owner: &str) -> Result<BTreeSet<String>, Failure> {
     let question = Question::RoutesOf(ListQuestion { only: Some(owner.to_owned()), ..ListQuestion::default() });
     let rows = api.ask_rows(node, question).await?;
     let rows = rows.into_iter().filter_map(|answer| match answer {
@@ -209,7 +209,7 @@ fn print(session: &mut Session<'_>, report: &Report) -> Result<(), Failure> {
         return json(session.out, report);
     }
     if report.differences.is_empty() {
-        return Ok(writeln!(session.out, "{}", agreement(report))?);
+        return Ok(writeln!(session.out, "{}", agreement_text(report))?);
     }
     let mut table = session.table(&["OWNER", "NODE", "WHAT", "TOPIC"]);
     for one in &report.differences {
@@ -223,7 +223,7 @@ fn print(session: &mut Session<'_>, report: &Report) -> Result<(), Failure> {
 }
 
 /// For a single node, only states its number of routes, because there is no other node to agree with.
-fn agreement(Report { nodes, routes, complete, .. }: &Report) -> String {
+fn agreement_text(Report { nodes, routes, complete, .. }: &Report) -> String {
     let routes = if *routes == 1 { "1 route".to_owned() } else { format!("{routes} routes") };
     match (nodes, complete) {
         (1, true) => format!("1 node has {routes}"),
@@ -238,14 +238,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn one_node_agrees_with_nobody() {
+    fn summary_depends_on_node_count() {
         let report = |nodes, routes, complete| Report { nodes, routes, differences: vec![], fixed: false, complete };
-        let said = |nodes, complete| agreement(&report(nodes, 7, complete));
+        let said = |nodes, complete| agreement_text(&report(nodes, 7, complete));
         assert_eq!(said(1, true), "1 node has 7 routes");
         assert_eq!(said(1, false), "only 1 node answered, which has 7 routes");
         assert_eq!(said(3, true), "3 nodes agree on 7 routes");
         assert_eq!(said(2, false), "2 nodes that answered agree on 7 routes");
-        assert_eq!(agreement(&report(2, 1, true)), "2 nodes agree on 1 route");
+        assert_eq!(agreement_text(&report(2, 1, true)), "2 nodes agree on 1 route");
     }
 
     fn sum(owner: &str, hash: u8) -> RouteSum {
@@ -253,19 +253,19 @@ mod tests {
     }
 
     #[test]
-    fn differing_routes_are_suspect() {
+    fn checksum_mismatch_is_detected() {
         let node = |live: RouteSum, announced: RouteSum, held: Vec<RouteSum>| RouteSums {
             live: Some(live),
             announced: Some(announced),
             held,
         };
-        let all: Sums = [
+        let all: Checksums = [
             ("a".into(), node(sum("a", 1), sum("a", 1), vec![sum("b", 2)])),
             ("b".into(), node(sum("b", 2), sum("b", 3), vec![sum("a", 9)])),
             ("c".into(), node(sum("c", 5), sum("c", 5), vec![])),
         ]
         .into();
-        let found: Vec<(String, String)> = suspects(&all).into_iter().collect();
+        let found: Vec<(String, String)> = mismatches(&all).into_iter().collect();
         assert_eq!(found, [("a".to_owned(), "b".to_owned()), ("b".to_owned(), "b".to_owned())]);
     }
 }

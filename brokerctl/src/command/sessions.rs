@@ -9,7 +9,7 @@ use super::clients;
 use crate::api::{Api, Scope};
 use crate::args::Format;
 use crate::failure::Failure;
-use crate::lists::{self, Selection, Wanted};
+use crate::lists::{self, ListQuery, Selection};
 use crate::output::json;
 use crate::session::Session;
 use crate::text::printable;
@@ -48,7 +48,9 @@ pub(crate) enum Sessions {
 impl Sessions {
     pub(crate) async fn run(self, session: &mut Session<'_>) -> Result<(), Failure> {
         match self {
-            Self::List(selection) => lists::list(session, Wanted::all(&SESSIONS, Question::Clients), &selection).await,
+            Self::List(selection) => {
+                lists::list(session, ListQuery::all(&SESSIONS, Question::Clients), &selection).await
+            }
             Self::Show { client_id } => show(session, client_id).await,
             Self::Delete { client_id } => delete(session, client_id).await,
         }
@@ -61,12 +63,12 @@ impl Sessions {
 
 async fn show(session: &mut Session<'_>, client_id: String) -> Result<(), Failure> {
     let mut api = Api::connect(&session.global).await?;
-    let (owner, gathered) = clients::owner(&mut api, &client_id).await?;
+    let (owner, gathered) = clients::find_owner(&mut api, &client_id).await?;
     let Some((node, row)) = owner else {
         return Err(gathered.not_found(no_session(&client_id)));
     };
     lists::show(session, &SESSIONS, &node, &row)?;
-    gathered.complete()
+    gathered.ensure_complete()
 }
 
 fn no_session(client_id: &str) -> String {
@@ -101,7 +103,7 @@ async fn delete(session: &mut Session<'_>, client_id: String) -> Result<(), Fail
         Format::Json => json(session.out, &Deleted { clientid: &client_id, deleted: true, nodes })?,
         Format::Table => writeln!(session.out, "deleted the session of {name} on {}", printable(&nodes.join(", ")))?,
     }
-    gathered.complete()
+    gathered.ensure_complete()
 }
 
 #[cfg(test)]
@@ -111,7 +113,7 @@ mod tests {
 
     use super::*;
 
-    fn away() -> Client {
+    fn offline_client() -> Client {
         Client {
             client_id: "pump".into(),
             session_expiry_interval: 3600,
@@ -127,8 +129,11 @@ mod tests {
     }
 
     #[test]
-    fn a_session_is_listed_with_where_it_is_and_when_it_ends() {
-        let rows = [("n1", away()), ("n2", Client { expires_in: None, session_expiry_interval: u32::MAX, ..away() })];
+    fn list_shows_node_and_expiry() {
+        let rows = [
+            ("n1", offline_client()),
+            ("n2", Client { expires_in: None, session_expiry_interval: u32::MAX, ..offline_client() }),
+        ];
         let expected = "\
 CLIENTID  NODE  CONNECTED  EXPIRES_IN  SUBSCRIPTIONS  QUEUED_MSGS  QUEUED_BYTES  INFLIGHT  AWAITING_REL  KEPT
 pump      n1    false      60 s        2              20           1500          0         0             disk
@@ -143,12 +148,12 @@ pump      n2    false      never       2              20           1500         
     }
 
     #[test]
-    fn times_that_are_not_known_are_absent() {
+    fn unknown_times_are_null() {
         let document: serde_json::Value =
-            serde_json::from_str(&lists::render_one(&SESSIONS, ("n1", &away()), "json")).unwrap();
+            serde_json::from_str(&lists::render_one(&SESSIONS, ("n1", &offline_client()), "json")).unwrap();
         assert_eq!(document["created_at"], serde_json::Value::Null);
         assert_eq!(document["disconnected_at"], 1_684_736_435_155_u64);
-        let text = lists::render_one(&SESSIONS, ("n1", &away()), "table");
+        let text = lists::render_one(&SESSIONS, ("n1", &offline_client()), "table");
         assert!(text.contains("created_at              : -\n"), "{text}");
         assert!(text.contains("disconnected_at         : 2023-05-22T06:20:35.155Z\n"), "{text}");
     }

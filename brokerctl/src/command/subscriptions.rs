@@ -8,7 +8,7 @@ use super::clients::no_client;
 use crate::api::{Api, Scope};
 use crate::args::Format;
 use crate::failure::Failure;
-use crate::lists::{self, Selection, Wanted};
+use crate::lists::{self, ListQuery, Selection};
 use crate::output::json;
 use crate::session::Session;
 use crate::text::printable;
@@ -59,12 +59,12 @@ pub(crate) enum Subscriptions {
 
 impl Subscriptions {
     pub(crate) async fn run(self, session: &mut Session<'_>) -> Result<(), Failure> {
-        let all = Wanted::all(&SUBSCRIPTIONS, Question::Subscriptions);
+        let all = ListQuery::all(&SUBSCRIPTIONS, Question::Subscriptions);
         match self {
             Self::List(selection) => lists::list(session, all, &selection).await,
             Self::Show { client_id } => {
                 let missing = Some(no_client(&client_id));
-                lists::list(session, Wanted { only: Some(client_id), missing, ..all }, &Selection::default()).await
+                lists::list(session, ListQuery { only: Some(client_id), missing, ..all }, &Selection::default()).await
             }
             Self::Add { client_id, topic, qos } => {
                 let order = SubscribeOrder { client_id, topic, qos };
@@ -119,7 +119,7 @@ pub(super) async fn change(
         }
     }
     // The change succeeded. Nodes of earlier versions refuse the question, but they do not have the client.
-    if gathered.silent().iter().all(|one| one.refused) { Ok(()) } else { gathered.complete() }
+    if gathered.silent().iter().all(|one| one.refused) { Ok(()) } else { gathered.ensure_complete() }
 }
 
 #[cfg(test)]

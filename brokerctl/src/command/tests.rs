@@ -17,30 +17,30 @@ fn global_flags_are_accepted_before_and_after_the_command() {
         "brokerctl clients list --limit 3 -o json",
         "brokerctl clients --limit 3 list -o json",
     ] {
-        let global = Args::try_parse_from(line.split(' ')).unwrap().global.settled();
+        let global = Args::try_parse_from(line.split(' ')).unwrap().global.normalized();
         assert_eq!((global.output, global.limit), (Format::Json, Some(3)), "{line}");
     }
 }
 
 #[test]
-fn what_a_file_of_variables_adds_is_no_part_of_a_place() {
+fn endpoint_and_paths_are_trimmed() {
     let place =
         |text: &str| Args::try_parse_from(["brokerctl", "status", "--endpoint", text]).map(|it| it.global.endpoint);
     assert_eq!(place("unix:/run/b.sock\r").unwrap(), Some(Endpoint::Unix("/run/b.sock".into())));
     assert_eq!(place("b1.sock").unwrap(), Some(Endpoint::Unix("b1.sock".into())));
     assert!(place("unix:~/b.sock").unwrap_err().to_string().contains("write the whole path"));
     let args = Args::try_parse_from(["brokerctl", "status", "--token-file", "/run/token\r\n"]).unwrap();
-    assert_eq!(args.global.settled().token_file, Some("/run/token".into()));
+    assert_eq!(args.global.normalized().token_file, Some("/run/token".into()));
 }
 
 #[test]
-fn json_has_a_short_word_too() {
+fn json_flag_selects_json_output() {
     let args = Args::try_parse_from(["brokerctl", "cluster", "status", "--json"]).unwrap();
-    assert_eq!(args.global.settled().output, Format::Json);
+    assert_eq!(args.global.normalized().output, Format::Json);
 }
 
 #[test]
-fn leaving_knows_no_flags_that_mean_something_else() {
+fn cluster_leave_rejects_drain_only_flags() {
     for flag in ["--stop", "--no-wait"] {
         assert!(Args::try_parse_from(["brokerctl", "cluster", "leave", flag]).is_err(), "{flag} was taken");
     }
@@ -63,7 +63,7 @@ fn every_help_ends_with_an_example() {
 }
 
 #[test]
-fn renamed_flags_keep_their_old_names_out_of_sight() {
+fn old_flag_names_are_hidden_aliases() {
     for (command, old, new, value) in [
         ("node log-level debug", "--room", "--module", " cluster"),
         ("bench p2p", "--hurried", "--acks-only", ""),

@@ -8,7 +8,7 @@ use proto::lists::{CERTIFICATES, TICKET_KEYS};
 
 use crate::api::{Api, Scope};
 use crate::failure::Failure;
-use crate::lists::{self, Selection, Wanted};
+use crate::lists::{self, ListQuery, Selection};
 use crate::session::Session;
 
 /// List and reload certificates, list session ticket keys
@@ -47,7 +47,7 @@ impl Tls {
         let question = |_| Question::Certificates(Nothing {});
         let selection = match self {
             Self::Tickets(selection) => {
-                return lists::list(session, Wanted::all(&TICKET_KEYS, question), &selection).await;
+                return lists::list(session, ListQuery::all(&TICKET_KEYS, question), &selection).await;
             }
             Self::List(selection) => selection,
             Self::Reload => {
@@ -55,14 +55,14 @@ impl Tls {
                 Selection::default()
             }
         };
-        lists::list(session, Wanted::all(&CERTIFICATES, question), &selection).await
+        lists::list(session, ListQuery::all(&CERTIFICATES, question), &selection).await
     }
 }
 
 async fn reload(session: &mut Session<'_>) -> Result<(), Failure> {
     let mut api = Api::connect(&session.global).await?;
     let gathered = api.ask_all(Scope::Cluster, Question::ReloadTls(Nothing {})).await?;
-    gathered.print_absent(session.err)?;
+    gathered.print_down_nodes(session.err)?;
     let failed = gathered.answers.iter().filter_map(|(node, answer)| match answer {
         Answer::Certificates(certificates) if certificates.why.is_empty() => None,
         Answer::Certificates(certificates) => {
@@ -71,7 +71,7 @@ async fn reload(session: &mut Session<'_>) -> Result<(), Failure> {
         _ => Some(format!("{node} gave an unexpected answer")),
     });
     let failed: Vec<_> = failed.collect();
-    if failed.is_empty() { gathered.complete() } else { Err(Failure::Failed(failed.join("; "))) }
+    if failed.is_empty() { gathered.ensure_complete() } else { Err(Failure::Failed(failed.join("; "))) }
 }
 
 #[cfg(test)]
@@ -82,7 +82,7 @@ mod tests {
     use crate::lists::render;
 
     #[test]
-    fn a_certificate_shows_its_end() {
+    fn certificate_shows_expiry() {
         let certificate = Certificate {
             listener: "tls:default".into(),
             file: "/etc/s.pem".into(),

@@ -5,7 +5,7 @@ use proto::admin::node_question::Question;
 use proto::lists::TOPICS;
 
 use crate::failure::Failure;
-use crate::lists::{self, Selection, Wanted};
+use crate::lists::{self, ListQuery, Selection};
 use crate::session::Session;
 
 /// List subscribed topic filters, or watch the topics that are published
@@ -40,14 +40,14 @@ pub(crate) enum Topics {
 
 impl Topics {
     pub(crate) async fn run(self, session: &mut Session<'_>) -> Result<(), Failure> {
-        let all = Wanted::all(&TOPICS, Question::Topics);
+        let all = ListQuery::all(&TOPICS, Question::Topics);
         match self {
             Self::List(selection) => lists::list(session, all, &selection).await,
             Self::Show { filter } => {
                 let missing = Some(format!(
                     "no client is subscribed to `{filter}`: search with `brokerctl topics list --filter 'topic=*PART*'`"
                 ));
-                lists::list(session, Wanted { only: Some(filter), missing, ..all }, &Selection::default()).await
+                lists::list(session, ListQuery { only: Some(filter), missing, ..all }, &Selection::default()).await
             }
             Self::Watch(watch) => watch.run(session).await,
         }

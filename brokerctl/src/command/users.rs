@@ -2,15 +2,15 @@
 //! Never takes one from the command line, where every user of the machine can read it.
 
 mod add;
-mod bulk;
+mod add_bulk;
 pub(super) mod changes;
+mod credential;
+mod describe;
 mod edit;
-mod edited;
 mod import;
 mod list;
-mod many;
-mod proof;
 pub(super) mod rates;
+mod rotate;
 mod scram;
 mod secrets;
 
@@ -24,7 +24,7 @@ use crate::failure::Failure;
 use crate::rules;
 use crate::session::Session;
 use crate::time::date;
-use changes::{Whose, new_order};
+use changes::{TenantArg, new_order};
 
 /// Manage users and their credentials
 ///
@@ -77,7 +77,7 @@ pub(crate) enum Users {
         /// User name
         name: String,
         #[command(flatten)]
-        whose: Whose,
+        whose: TenantArg,
     },
     /// Give a user, or all members of a group, a new secret
     ///
@@ -90,7 +90,7 @@ pub(crate) enum Users {
   brokerctl users rotate sensor-18 --certificate next.pem
   brokerctl users rotate --group pumps --rate 200 --secrets new.ndjson
   brokerctl users rotate --group pumps --rate 200 --secrets new.ndjson --resume")]
-    Rotate(Box<bulk::Rotate>),
+    Rotate(Box<rotate::Rotate>),
     /// Import users from mosquitto or EMQX, with their passwords
     ///
     /// The file can be a mosquitto or brokerd password file, the JSON file of mosquitto's dynamic
@@ -117,7 +117,7 @@ pub(crate) enum Users {
         /// User name
         name: String,
         #[command(flatten)]
-        whose: Whose,
+        whose: TenantArg,
     },
     /// Revoke credentials or tokens (JWT) permanently
     ///
@@ -141,10 +141,10 @@ pub(crate) enum Users {
         #[arg(long)]
         all: bool,
         /// Revoke tokens issued before this time: `now`, or a date or time in UTC
-        #[arg(long, value_name = "now|TIME", value_parser = moment, conflicts_with_all = ["id", "all"])]
+        #[arg(long, value_name = "now|TIME", value_parser = parse_cutoff, conflicts_with_all = ["id", "all"])]
         tokens_before: Option<u64>,
         #[command(flatten)]
-        whose: Whose,
+        whose: TenantArg,
     },
     /// Block a user until `users enable`
     ///
@@ -155,7 +155,7 @@ pub(crate) enum Users {
         /// User name
         name: String,
         #[command(flatten)]
-        whose: Whose,
+        whose: TenantArg,
     },
     /// Let a disabled user connect again
     #[command(after_help = "Example:
@@ -164,7 +164,7 @@ pub(crate) enum Users {
         /// User name
         name: String,
         #[command(flatten)]
-        whose: Whose,
+        whose: TenantArg,
     },
     /// Limit how much a user may publish per second
     ///
@@ -178,7 +178,7 @@ pub(crate) enum Users {
         #[command(flatten)]
         rates: rates::Rates,
         #[command(flatten)]
-        whose: Whose,
+        whose: TenantArg,
     },
     /// Set access rules for a user
     ///
@@ -193,7 +193,7 @@ pub(crate) enum Users {
         /// File with one rule per line
         file: PathBuf,
         #[command(flatten)]
-        whose: Whose,
+        whose: TenantArg,
     },
     /// Delete a user and its sessions
     #[command(after_help = "Example:
@@ -202,7 +202,7 @@ pub(crate) enum Users {
         /// User name
         name: String,
         #[command(flatten)]
-        whose: Whose,
+        whose: TenantArg,
     },
 }
 
@@ -220,7 +220,7 @@ impl Users {
             Self::Rotate(rotate) => return rotate.run(session).await,
             Self::Import(import) => return import.run(session).await,
             Self::Limit { name, rates, whose } => {
-                return changes::edit(session, name, whose, |about| rates.of(about)).await;
+                return changes::edit(session, name, whose, |about| rates.apply(about)).await;
             }
             Self::Rules { name, file, whose } => {
                 let rules = rules::read(&file)?;
@@ -235,7 +235,7 @@ impl Users {
             Self::Revoke { name, tokens_before: Some(tokens_before), whose, .. } => {
                 let order =
                     IdentityOrder { tokens_before, tenant: whose.tenant, ..new_order(What::RevokeTokens, name) };
-                return changes::order(session, order).await;
+                return changes::apply(session, order).await;
             }
             Self::Revoke { name, id, whose, .. } => (What::Revoke, name, id.unwrap_or_default(), whose),
             Self::RollBack { name, whose } => (What::RollBack, name, String::new(), whose),
@@ -243,12 +243,12 @@ impl Users {
             Self::Enable { name, whose } => (What::Enable, name, String::new(), whose),
             Self::Delete { name, whose } => (What::Delete, name, String::new(), whose),
         };
-        changes::order(session, IdentityOrder { credential, tenant: whose.tenant, ..new_order(what, name) }).await
+        changes::apply(session, IdentityOrder { credential, tenant: whose.tenant, ..new_order(what, name) }).await
     }
 }
 
 /// Parses `now`, which is 0, or a time. Returns milliseconds since 1970.
-fn moment(text: &str) -> Result<u64, String> {
+fn parse_cutoff(text: &str) -> Result<u64, String> {
     if text == "now" {
         return Ok(0);
     }
@@ -259,7 +259,7 @@ fn moment(text: &str) -> Result<u64, String> {
 }
 
 #[test]
-fn a_moment_is_now_or_a_time_that_is_not_taken_for_it() {
-    assert_eq!((moment("now"), moment("2000-03-01")), (Ok(0), Ok(951_868_800_000)));
-    assert!(moment("1970-01-01").is_err() && moment("yesterday").is_err());
+fn cutoff_is_now_or_nonzero_time() {
+    assert_eq!((parse_cutoff("now"), parse_cutoff("2000-03-01")), (Ok(0), Ok(951_868_800_000)));
+    assert!(parse_cutoff("1970-01-01").is_err() && parse_cutoff("yesterday").is_err());
 }

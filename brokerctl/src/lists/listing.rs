@@ -19,7 +19,7 @@ use crate::failure::Failure;
 pub(crate) type Merge<R> = fn(Vec<(String, R)>) -> Vec<(String, R)>;
 
 /// Lists up to this length are sorted by node and name before they are printed.
-const SORTED: u64 = 10_000;
+const MAX_SORTED: u64 = 10_000;
 
 pub(super) struct Listing<'a, R: 'static> {
     plan: &'a Plan<R>,
@@ -35,7 +35,7 @@ pub(super) struct Listing<'a, R: 'static> {
     /// Whether the requested item exists, even if it has no rows.
     pub(super) exists: bool,
     /// Clients listed so far, if clients may move between nodes meanwhile. Each is listed once.
-    known: Option<HashSet<u64>>,
+    listed: Option<HashSet<u64>>,
 }
 
 impl<'a, R: Rows> Listing<'a, R> {
@@ -43,19 +43,19 @@ impl<'a, R: Rows> Listing<'a, R> {
     pub(super) const fn new(plan: &'a Plan<R>, limit: u64, page: Option<u64>, known: Option<HashSet<u64>>) -> Self {
         let is_ordered = page.is_some() && !plan.is_sorted;
         let skip = if let Some(skip) = page { skip } else { 0 };
-        Self { plan, limit, is_ordered, skip, skipped: 0, total: 0, seen: 0, printed: 0, exists: false, known }
+        Self { plan, limit, is_ordered, skip, skipped: 0, total: 0, seen: 0, printed: 0, exists: false, listed: known }
     }
 
-    fn page(&mut self, node: &str, answer: NodeAnswer) -> Vec<Row<R>> {
+    fn filter_page(&mut self, node: &str, answer: NodeAnswer) -> Vec<Row<R>> {
         self.exists |= matches!(&answer.answer, Some(Answer::Subscriptions(subscriptions)) if subscriptions.found);
         let rows = answer.answer.map(R::of).unwrap_or_default();
         let node: Rc<str> = node.into();
         // Filter again, because nodes of earlier versions return every row.
         let wanted = rows.into_iter().filter(|row| self.plan.filter.matches(row, &node));
         let mut rows: Vec<_> = wanted.map(|row| (node.clone(), row)).collect();
-        if let Some(known) = &mut self.known {
+        if let Some(known) = &mut self.listed {
             let count = rows.len();
-            rows.retain(|(_, row)| known.insert(name(self.plan.list, row)));
+            rows.retain(|(_, row)| known.insert(row_hash(self.plan.list, row)));
             self.skipped += (count - rows.len()) as u64;
         }
         let is_selected = self.plan.select(0).is_some();
@@ -68,20 +68,20 @@ impl<'a, R: Rows> Listing<'a, R> {
     /// Prints rows up to the limit. Sorts them, unless the list is too long for that and no order was requested.
     pub(super) async fn run(&mut self, answers: &mut Answers, sink: &mut Sink<'_, R>) -> Result<(), Failure> {
         let kept = self.limit.saturating_add(self.skip);
-        let is_short = self.limit > 0 && kept <= SORTED;
+        let is_short = self.limit > 0 && kept <= MAX_SORTED;
         if self.plan.is_sorted && !is_short {
-            return self.run_long(answers, sink).await;
+            return self.run_external_sort(answers, sink).await;
         }
         let kept = usize::try_from(kept).unwrap_or(usize::MAX);
         let mut rows: Vec<Row<R>> = Vec::new();
         let mut is_streaming = self.is_ordered;
         let ended = loop {
             match answers.next().await {
-                Ok(Some((node, answer))) => rows.extend(self.page(&node, answer)),
+                Ok(Some((node, answer))) => rows.extend(self.filter_page(&node, answer)),
                 Ok(None) => break Ok(()),
                 Err(failure) => break Err(failure),
             }
-            is_streaming |= !is_short && rows.len() as u64 > SORTED;
+            is_streaming |= !is_short && rows.len() as u64 > MAX_SORTED;
             if is_streaming {
                 self.print(rows.drain(..).map(Ok), sink)?;
             } else if is_short && rows.len() / 2 > kept {
@@ -129,12 +129,12 @@ impl<'a, R: Rows> Listing<'a, R> {
     }
 
     /// Like [`Self::run`], for a requested order and more rows than fit into memory.
-    async fn run_long(&mut self, answers: &mut Answers, sink: &mut Sink<'_, R>) -> Result<(), Failure> {
+    async fn run_external_sort(&mut self, answers: &mut Answers, sink: &mut Sink<'_, R>) -> Result<(), Failure> {
         let mut sorter = Sorter::new(&self.plan.order);
         let ended = loop {
             match answers.next().await {
                 Ok(Some((node, answer))) => {
-                    self.page(&node, answer).into_iter().try_for_each(|row| sorter.push(row))?
+                    self.filter_page(&node, answer).into_iter().try_for_each(|row| sorter.push(row))?
                 }
                 Ok(None) => break Ok(()),
                 Err(failure) => break Err(failure),
@@ -168,7 +168,7 @@ impl<'a, R: Rows> Listing<'a, R> {
     }
 
     /// Reports on stderr what stdout does not show. `is_whole` means that every running member answered.
-    pub(super) fn tell(&self, err: &mut dyn Write, none: Option<&str>, is_whole: bool) -> Result<(), Failure> {
+    pub(super) fn print_summary(&self, err: &mut dyn Write, none: Option<&str>, is_whole: bool) -> Result<(), Failure> {
         let (counted, all) = (self.total >= self.seen, self.total.max(self.seen));
         let more = all.saturating_sub(self.printed + self.skipped);
         if self.printed > 0 && more > 0 {
@@ -182,7 +182,7 @@ impl<'a, R: Rows> Listing<'a, R> {
 }
 
 /// Identifies the row of a client.
-fn name<R>(list: &'static List<R>, row: &R) -> u64 {
+fn row_hash<R>(list: &'static List<R>, row: &R) -> u64 {
     let mut hasher = DefaultHasher::new();
     for column in list.columns.iter().filter(|column| matches!(column.name, "clientid" | "topic")) {
         column.read(row, "").text().hash(&mut hasher);

@@ -9,7 +9,7 @@ mod watch;
 
 use proto::lists::{List, Rows};
 
-pub(crate) use once::{Wanted, limit};
+pub(crate) use once::{ListQuery, limit};
 pub(crate) use selection::{Selection, help};
 
 use self::selection::Plan;
@@ -18,7 +18,7 @@ use crate::session::Session;
 
 pub(crate) async fn list<R: Rows>(
     session: &mut Session<'_>,
-    wanted: Wanted<R>,
+    wanted: ListQuery<R>,
     selection: &Selection,
 ) -> Result<(), Failure> {
     let plan = Plan::new(wanted.list, selection)?;
@@ -29,7 +29,7 @@ pub(crate) async fn list<R: Rows>(
 }
 
 pub(crate) fn show<R>(session: &mut Session<'_>, list: &'static List<R>, node: &str, row: &R) -> Result<(), Failure> {
-    sink::whole(session, list, node, row)
+    sink::print_row(session, list, node, row)
 }
 
 pub(crate) use sink::Document;

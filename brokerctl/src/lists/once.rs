@@ -15,9 +15,9 @@ use crate::failure::Failure;
 use crate::session::Session;
 
 /// Rows on a terminal without `--limit`.
-const SCREEN: u64 = 100;
+const TERMINAL_ROWS: u64 = 100;
 
-pub(crate) struct Wanted<R: 'static> {
+pub(crate) struct ListQuery<R: 'static> {
     pub(crate) list: &'static List<R>,
     pub(crate) question: fn(ListQuestion) -> Question,
     /// A single client id or filter.
@@ -25,7 +25,7 @@ pub(crate) struct Wanted<R: 'static> {
     /// The error if the item does not exist. `None` if that is not an error.
     pub(crate) missing: Option<String>,
     /// The message for an empty list, if not the list's own.
-    pub(crate) none: Option<&'static str>,
+    pub(crate) empty_text: Option<&'static str>,
     /// For a page of one node's list, in that node's order: the number of rows before it.
     pub(crate) page: Option<u64>,
     /// Whether every node has the same rows, so that only one is asked.
@@ -34,20 +34,29 @@ pub(crate) struct Wanted<R: 'static> {
     pub(crate) merge: Option<Merge<R>>,
 }
 
-impl<R> Wanted<R> {
+impl<R> ListQuery<R> {
     pub(crate) const fn all(list: &'static List<R>, question: fn(ListQuestion) -> Question) -> Self {
-        Self { list, question, only: None, missing: None, none: None, page: None, is_replicated: false, merge: None }
+        Self {
+            list,
+            question,
+            only: None,
+            missing: None,
+            empty_text: None,
+            page: None,
+            is_replicated: false,
+            merge: None,
+        }
     }
 }
 
 /// 0 means no limit.
 pub(crate) fn limit(session: &Session<'_>) -> u64 {
-    session.global.limit.unwrap_or(if session.is_terminal { SCREEN } else { 0 })
+    session.global.limit.unwrap_or(if session.is_terminal { TERMINAL_ROWS } else { 0 })
 }
 
 pub(super) async fn print<R: Rows>(
     session: &mut Session<'_>,
-    wanted: &Wanted<R>,
+    wanted: &ListQuery<R>,
     plan: &Plan<R>,
     limit: u64,
 ) -> Result<(), Failure> {
@@ -60,9 +69,9 @@ pub(super) async fn print<R: Rows>(
     // A node of an earlier version does not filter, so the wanted rows may be its last.
     let asked = if select.is_some() { 0 } else { asked };
     let question = (wanted.question)(ListQuestion { only: wanted.only.clone(), select, ..ListQuestion::default() });
-    let scope = if wanted.page.is_some() || wanted.is_replicated { Scope::Here } else { Scope::Cluster };
+    let scope = if wanted.page.is_some() || wanted.is_replicated { Scope::Local } else { Scope::Cluster };
     let has_clients = plan.list.columns.iter().any(|column| column.name == "clientid");
-    let moves = if has_clients && scope == Scope::Cluster { moves(&mut api).await? } else { None };
+    let moves = if has_clients && scope == Scope::Cluster { count_moves(&mut api).await? } else { None };
     let mut answers = api.ask(scope, question.clone(), asked).await?;
     let global = session.global.clone();
     let mut sink = Sink::new(session, plan.list, &plan.columns)?;
@@ -73,7 +82,7 @@ pub(super) async fn print<R: Rows>(
     };
     if listed.is_ok() && limit == 0 && moves.is_some() {
         let mut api = Api::connect(&global).await?;
-        if self::moves(&mut api).await? != moves {
+        if self::count_moves(&mut api).await? != moves {
             listed = listing.run_again(&mut api.ask(scope, question, asked).await?, &mut sink).await;
         }
     }
@@ -84,14 +93,14 @@ pub(super) async fn print<R: Rows>(
     sink.finish()?;
     listed?;
     session.out.flush()?;
-    listing.tell(session.err, wanted.none, answers.is_whole())?;
-    answers.print_absent(session.err)?;
-    answers.complete()
+    listing.print_summary(session.err, wanted.empty_text, answers.is_complete())?;
+    answers.print_down_nodes(session.err)?;
+    answers.ensure_complete()
 }
 
 /// The number of sessions that have moved between nodes. `None` for a single node.
-async fn moves(api: &mut Api) -> Result<Option<u64>, Failure> {
-    if api.is_narrowed() {
+async fn count_moves(api: &mut Api) -> Result<Option<u64>, Failure> {
+    if api.has_target_node() {
         return Ok(None);
     }
     let gathered = api.ask_again(Scope::Cluster, Question::Metrics(Nothing {})).await?;

@@ -36,7 +36,7 @@ impl Selection {
         !self.filter.is_empty()
     }
 
-    pub(crate) fn or_by(mut self, column: &str) -> Self {
+    pub(crate) fn or_sort_by(mut self, column: &str) -> Self {
         self.sort.get_or_insert_with(|| column.to_owned());
         self
     }

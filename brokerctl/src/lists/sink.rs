@@ -16,10 +16,10 @@ use crate::text::escaped;
 
 pub(super) struct Sink<'a, R: 'static> {
     columns: Vec<&'static Column<R>>,
-    to: To<'a>,
+    output: Output<'a>,
 }
 
-enum To<'a> {
+enum Output<'a> {
     Table(table::Writer<'a>),
     Json { out: &'a mut dyn Write, is_first: bool },
     Csv { out: &'a mut dyn Write, header_is_due: bool },
@@ -36,7 +36,7 @@ impl<'a, R> Sink<'a, R> {
         let is_table = session.global.output == Format::Table && !session.global.csv;
         let columns: Vec<_> = match (is_chosen, is_table) {
             (true, _) => chosen.to_vec(),
-            (false, true) => named(list, list.shown),
+            (false, true) => columns_by_name(list, list.shown),
             (false, false) => list.columns.iter().collect(),
         };
         let out = &mut *session.out;
@@ -45,52 +45,57 @@ impl<'a, R> Sink<'a, R> {
             let headers: Vec<&str> = headers.iter().map(String::as_str).collect();
             // Requested columns are printed in full.
             let layout = Layout { width: layout.width.filter(|_| !is_chosen), ..layout };
-            To::Table(table::Writer::new(out, &headers, layout).keeping(list.narrow))
+            Output::Table(table::Writer::new(out, &headers, layout).keeping(list.narrow))
         } else if session.global.csv {
-            To::Csv { out, header_is_due: layout.has_header }
+            Output::Csv { out, header_is_due: layout.has_header }
         } else {
-            To::Json { out, is_first: true }
+            Output::Json { out, is_first: true }
         };
-        Ok(Self { columns, to })
+        Ok(Self { columns, output: to })
     }
 
     pub(super) fn push(&mut self, node: &str, row: &R) -> Result<(), Failure> {
         let columns = &self.columns;
-        match &mut self.to {
-            To::Table(table) => {
+        match &mut self.output {
+            Output::Table(table) => {
                 table.push(columns.iter().map(|column| column.read(row, node).text().into_owned()).collect())
             }
-            To::Json { out, is_first } => {
+            Output::Json { out, is_first } => {
                 out.write_all(if std::mem::take(is_first) { b"[\n" } else { b",\n" })?;
                 Ok(out.write_all(escaped(&serde_json::to_string(&Document { columns, node, row })?).as_bytes())?)
             }
-            To::Csv { out, header_is_due } => {
-                head(*out, columns, std::mem::take(header_is_due))?;
+            Output::Csv { out, header_is_due } => {
+                write_csv_header(*out, columns, std::mem::take(header_is_due))?;
                 csv::line(*out, columns.iter().map(|column| column.read(row, node)))
             }
         }
     }
 
     pub(super) fn finish(self) -> Result<(), Failure> {
-        match self.to {
-            To::Table(mut table) => table.flush(),
-            To::Json { out, is_first } => Ok(out.write_all(if is_first { b"[]\n" } else { b"\n]\n" })?),
-            To::Csv { out, header_is_due } => head(out, &self.columns, header_is_due),
+        match self.output {
+            Output::Table(mut table) => table.flush(),
+            Output::Json { out, is_first } => Ok(out.write_all(if is_first { b"[]\n" } else { b"\n]\n" })?),
+            Output::Csv { out, header_is_due } => write_csv_header(out, &self.columns, header_is_due),
         }
     }
 }
 
 /// Also printed for an empty list, so that programs find the columns.
-fn head<R>(out: &mut dyn Write, columns: &[&'static Column<R>], is_due: bool) -> Result<(), Failure> {
+fn write_csv_header<R>(out: &mut dyn Write, columns: &[&'static Column<R>], is_due: bool) -> Result<(), Failure> {
     if is_due { csv::line(out, columns.iter().map(|column| Value::from(column.name))) } else { Ok(()) }
 }
 
-fn named<R>(list: &'static List<R>, names: &[&str]) -> Vec<&'static Column<R>> {
+fn columns_by_name<R>(list: &'static List<R>, names: &[&str]) -> Vec<&'static Column<R>> {
     names.iter().filter_map(|name| list.columns.iter().find(|column| column.name == *name)).collect()
 }
 
 /// Prints one row with all columns, for `show`.
-pub(super) fn whole<R>(session: &mut Session<'_>, list: &'static List<R>, node: &str, row: &R) -> Result<(), Failure> {
+pub(super) fn print_row<R>(
+    session: &mut Session<'_>,
+    list: &'static List<R>,
+    node: &str,
+    row: &R,
+) -> Result<(), Failure> {
     if session.global.csv {
         let mut sink = Sink::new(session, list, &[])?;
         sink.push(node, row)?;

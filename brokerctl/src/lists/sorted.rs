@@ -10,11 +10,11 @@ use proto::lists::{Order, Rows};
 pub(super) type Row<R> = (Rc<str>, R);
 
 /// Encoded bytes of the rows held in memory, where they take about five times as much.
-const HELD: usize = 8 * 1024 * 1024;
+const MEMORY_LIMIT: usize = 8 * 1024 * 1024;
 
 pub(super) struct Sorter<'a, R: 'static> {
     order: &'a Order<R>,
-    most: usize,
+    max_bytes: usize,
     rows: Vec<Row<R>>,
     bytes: usize,
     nodes: Vec<Rc<str>>,
@@ -23,13 +23,13 @@ pub(super) struct Sorter<'a, R: 'static> {
 
 impl<'a, R: Rows> Sorter<'a, R> {
     pub(super) const fn new(order: &'a Order<R>) -> Self {
-        Self { order, most: HELD, rows: Vec::new(), bytes: 0, nodes: Vec::new(), runs: Vec::new() }
+        Self { order, max_bytes: MEMORY_LIMIT, rows: Vec::new(), bytes: 0, nodes: Vec::new(), runs: Vec::new() }
     }
 
     pub(super) fn push(&mut self, row: Row<R>) -> io::Result<()> {
         self.bytes += row.1.encoded_len();
         self.rows.push(row);
-        if self.bytes > self.most { self.spill_to_disk() } else { Ok(()) }
+        if self.bytes > self.max_bytes { self.spill_to_disk() } else { Ok(()) }
     }
 
     fn sort(&mut self) {
@@ -62,24 +62,24 @@ impl<'a, R: Rows> Sorter<'a, R> {
         self.sort();
         let Self { order, rows, nodes, runs, .. } = self;
         let mut merged = Merged { order, heads: Vec::new(), runs: Vec::new() };
-        merged.runs.push(Run::Held(rows.into_iter()));
+        merged.runs.push(Run::Memory(rows.into_iter()));
         let nodes: Rc<[Rc<str>]> = nodes.into();
-        merged.runs.extend(runs.into_iter().map(|run| Run::Kept(BufReader::new(run), nodes.clone())));
+        merged.runs.extend(runs.into_iter().map(|run| Run::Disk(BufReader::new(run), nodes.clone())));
         (0..merged.runs.len()).try_for_each(|run| merged.advance(run))?;
         Ok(merged)
     }
 }
 
 enum Run<R> {
-    Held(std::vec::IntoIter<Row<R>>),
-    Kept(BufReader<File>, Rc<[Rc<str>]>),
+    Memory(std::vec::IntoIter<Row<R>>),
+    Disk(BufReader<File>, Rc<[Rc<str>]>),
 }
 
 impl<R: Rows> Run<R> {
     fn next(&mut self) -> io::Result<Option<Row<R>>> {
         let (from, nodes) = match self {
-            Self::Held(rows) => return Ok(rows.next()),
-            Self::Kept(from, nodes) => (from, nodes),
+            Self::Memory(rows) => return Ok(rows.next()),
+            Self::Disk(from, nodes) => (from, nodes),
         };
         let mut number = [0; 8];
         match from.read_exact(&mut number) {
@@ -132,7 +132,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_too_much_for_memory_comes_in_the_same_order() {
+    fn spilling_to_disk_keeps_order() {
         let order = Order::parse(&CLIENTS, "-inflight").unwrap();
         let nodes: [Rc<str>; 2] = ["n1".into(), "n2".into()];
         let rows = (0..500_u32).map(|number| {
@@ -144,7 +144,7 @@ mod tests {
             (nodes[number as usize % 2].clone(), client)
         });
         let sorted = |most| {
-            let mut sorter = Sorter { most, ..Sorter::new(&order) };
+            let mut sorter = Sorter { max_bytes: most, ..Sorter::new(&order) };
             rows.clone().for_each(|row| sorter.push(row).unwrap());
             let runs = sorter.runs.len();
             (runs, sorter.sorted().unwrap().map(Result::unwrap).collect::<Vec<_>>())

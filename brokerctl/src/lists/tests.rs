@@ -7,7 +7,7 @@ use crate::command::Args;
 
 /// Renders rows for golden tests. `output` is the value of `-o`.
 pub(crate) fn render<R: Rows>(list: &'static List<R>, rows: &[(&str, R)], output: &str) -> String {
-    let global = Args::try_parse_from(["brokerctl", "clients", "count", "-o", output]).unwrap().global.settled();
+    let global = Args::try_parse_from(["brokerctl", "clients", "count", "-o", output]).unwrap().global.normalized();
     let (mut out, mut err) = (Vec::new(), Vec::new());
     let mut session = Session { global, out: &mut out, err: &mut err, is_terminal: false };
     let mut sink = Sink::new(&mut session, list, &[]).unwrap();
@@ -17,7 +17,7 @@ pub(crate) fn render<R: Rows>(list: &'static List<R>, rows: &[(&str, R)], output
 }
 
 pub(crate) fn render_one<R: Rows>(list: &'static List<R>, (node, row): (&str, &R), output: &str) -> String {
-    let global = Args::try_parse_from(["brokerctl", "clients", "count", "-o", output]).unwrap().global.settled();
+    let global = Args::try_parse_from(["brokerctl", "clients", "count", "-o", output]).unwrap().global.normalized();
     let (mut out, mut err) = (Vec::new(), Vec::new());
     let mut session = Session { global, out: &mut out, err: &mut err, is_terminal: false };
     show(&mut session, list, node, row).unwrap();
@@ -25,7 +25,7 @@ pub(crate) fn render_one<R: Rows>(list: &'static List<R>, (node, row): (&str, &R
 }
 
 #[test]
-fn who_watches_may_say_how_often() {
+fn watch_interval_is_optional() {
     let watch = |line: &str| {
         let command = <Selection as clap::Args>::augment_args(clap::Command::new("list"));
         let matches = command.try_get_matches_from(line.split(' ')).unwrap();

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use proto::lists::Rows;
 
-use super::once::{Wanted, limit, print};
+use super::once::{ListQuery, limit, print};
 use super::selection::Plan;
 use crate::failure::Failure;
 use crate::session::Session;
@@ -15,12 +15,12 @@ const CLEAR: &[u8] = b"\x1b[H\x1b[J";
 
 pub(super) async fn watch<R: Rows>(
     session: &mut Session<'_>,
-    wanted: &Wanted<R>,
+    wanted: &ListQuery<R>,
     plan: &Plan<R>,
     every: Duration,
 ) -> Result<(), Failure> {
     // Show only as many rows as fit on the screen.
-    let limit = if session.is_terminal && session.global.limit.is_none() { lines() } else { limit(session) };
+    let limit = if session.is_terminal && session.global.limit.is_none() { visible_rows() } else { limit(session) };
     loop {
         // Write the whole screen at once to avoid flicker.
         let (mut out, mut err) = (Vec::new(), Vec::new());
@@ -44,7 +44,7 @@ pub(super) async fn watch<R: Rows>(
     }
 }
 
-fn lines() -> u64 {
+fn visible_rows() -> u64 {
     // Leave room for the header, the message below and the cursor.
     terminal::size().1.saturating_sub(4).max(1) as u64
 }

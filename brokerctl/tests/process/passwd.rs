@@ -21,13 +21,13 @@ fn passwd(args: &[&str], input: &[u8]) -> Output {
     child.wait_with_output().unwrap()
 }
 
-fn done(args: &[&str], input: &[u8]) -> String {
+fn run_ok(args: &[&str], input: &[u8]) -> String {
     let output = passwd(args, input);
     assert!(output.status.success(), "{args:?}: {}", String::from_utf8_lossy(&output.stderr));
     String::from_utf8(output.stdout).unwrap()
 }
 
-fn refused(args: &[&str], input: &[u8]) -> (i32, String) {
+fn run_failing(args: &[&str], input: &[u8]) -> (i32, String) {
     let output = passwd(args, input);
     (output.status.code().unwrap(), String::from_utf8(output.stderr).unwrap())
 }
@@ -63,23 +63,23 @@ fn file() -> (tempfile::TempDir, PathBuf, String) {
 async fn a_user_is_added_changed_and_deleted() {
     let (dir, path, file) = file();
     let user = |name: &str| Ok(Principal::User(name.into()));
-    assert_eq!(done(&["--stdin", &file, "ann"], b"first\n"), format!("ann added to {file}\n"));
+    assert_eq!(run_ok(&["--stdin", &file, "ann"], b"first\n"), format!("ann added to {file}\n"));
     assert_eq!(std::fs::metadata(&path).unwrap().permissions().mode() & 0o777, 0o600);
-    done(&["--stdin", &file, "bob b"], b"his");
+    run_ok(&["--stdin", &file, "bob b"], b"his");
     assert_eq!(login(&path, "ann", b"first").await, user("ann"));
     let before = std::fs::read_to_string(&path).unwrap();
-    assert_eq!(done(&["--stdin", &file, "ann"], b"second\r\n"), format!("ann changed in {file}\n"));
+    assert_eq!(run_ok(&["--stdin", &file, "ann"], b"second\r\n"), format!("ann changed in {file}\n"));
     assert_eq!(login(&path, "ann", b"second").await, user("ann"));
     assert_eq!(login(&path, "ann", b"first").await, Err(Denied::BadUserNameOrPassword));
     assert_eq!(login(&path, "bob b", b"his").await, user("bob b"));
     let after = std::fs::read_to_string(&path).unwrap();
     assert_eq!(before.lines().nth(1), after.lines().nth(1), "bob's line was touched");
     assert_eq!(
-        done(&["-o", "json", "--delete", &file, "ann"], b""),
+        run_ok(&["-o", "json", "--delete", &file, "ann"], b""),
         "{\n  \"user\": \"ann\",\n  \"change\": \"deleted\"\n}\n"
     );
     assert_eq!(login(&path, "ann", b"second").await, Err(Denied::BadUserNameOrPassword));
-    assert_eq!(refused(&["--delete", &file, "ann"], b"").0, 4);
+    assert_eq!(run_failing(&["--delete", &file, "ann"], b"").0, 4);
     let left: Vec<_> = std::fs::read_dir(dir.path()).unwrap().map(|entry| entry.unwrap().file_name()).collect();
     assert_eq!(left, ["passwords"]);
 }
@@ -89,18 +89,18 @@ fn comments_and_the_mode_of_the_file_stay() {
     let (_dir, path, file) = file();
     std::fs::write(&path, "# people\n\n# ann:not me").unwrap();
     std::fs::set_permissions(&path, std::fs::Permissions::from_mode(0o640)).unwrap();
-    done(&["--stdin", &file, "ann"], b"hers");
+    run_ok(&["--stdin", &file, "ann"], b"hers");
     let text = std::fs::read_to_string(&path).unwrap();
     assert!(text.starts_with("# people\n\n# ann:not me\nann:$argon2id$v=19$m=19456,t=2,p=1$"), "{text}");
     assert_eq!(std::fs::metadata(&path).unwrap().permissions().mode() & 0o777, 0o640);
 }
 
 #[tokio::test]
-async fn a_password_of_windows_is_the_one_that_was_typed() {
+async fn windows_bom_and_line_ends_are_stripped() {
     let (_dir, path, file) = file();
     let in_utf_16 = "\u{feff}hunter2\r\n".encode_utf16().flat_map(u16::to_le_bytes).collect();
     for typed in [b"hunter2\r\n".to_vec(), b"hunter2\r".to_vec(), "\u{feff}hunter2\r\n".into(), in_utf_16] {
-        done(&["--stdin", &file, "ann"], &typed);
+        run_ok(&["--stdin", &file, "ann"], &typed);
         assert_eq!(login(&path, "ann", b"hunter2").await, Ok(Principal::User("ann".into())), "{typed:x?}");
     }
     let output = passwd(&["--stdin", &file, "ann"], b"hunter2 \r\n");
@@ -112,22 +112,22 @@ async fn a_password_of_windows_is_the_one_that_was_typed() {
 }
 
 #[tokio::test]
-async fn a_file_that_windows_saved_is_edited_as_any_other() {
+async fn file_saved_on_windows_is_editable() {
     let (_dir, path, file) = file();
-    done(&["--stdin", &file, "ann"], b"hers");
-    done(&["--stdin", &file, "bob"], b"his");
+    run_ok(&["--stdin", &file, "ann"], b"hers");
+    run_ok(&["--stdin", &file, "bob"], b"his");
     let text = std::fs::read_to_string(&path).unwrap();
     std::fs::write(&path, format!("\u{feff}# people\n{}", text.replace("ann:", " ann :")).replace('\n', "\r\n"))
         .unwrap();
-    assert_eq!(done(&["--stdin", &file, "ann"], b"new"), format!("ann changed in {file}\n"));
+    assert_eq!(run_ok(&["--stdin", &file, "ann"], b"new"), format!("ann changed in {file}\n"));
     assert!(login(&path, "ann", b"new").await.is_ok() && login(&path, "bob", b"his").await.is_ok());
     std::fs::write(&path, b"b\xf6b:x\n").unwrap();
-    let (code, told) = refused(&["--stdin", &file, "ann"], b"x");
+    let (code, told) = run_failing(&["--stdin", &file, "ann"], b"x");
     assert!(code == 1 && told.contains("byte 0xF6 in line 1: save it as UTF-8"), "{code}, {told}");
 }
 
 #[test]
-fn what_cannot_be_done_is_refused_and_changes_nothing() {
+fn invalid_input_changes_nothing() {
     let (_dir, path, file) = file();
     for (args, input, wanted) in [
         (&["--stdin", &file, "a:b"][..], &b"x"[..], "contain a colon"),
@@ -141,21 +141,21 @@ fn what_cannot_be_done_is_refused_and_changes_nothing() {
         (&[&file, "ann"], b"x", "pass the password with --stdin"),
         (&[&file, "ann", "hunter2"], b"x", "unexpected argument"),
     ] {
-        let (code, told) = refused(args, input);
+        let (code, told) = run_failing(args, input);
         assert!(code == 2 && told.contains(wanted), "{args:?}: {code}, {told}");
         assert!(!path.exists(), "{args:?} made the file");
     }
     std::fs::write(&path, "ann:x\nbob:x\nann:y\n").unwrap();
-    let (code, told) = refused(&["--delete", &file, "ann"], b"");
+    let (code, told) = run_failing(&["--delete", &file, "ann"], b"");
     assert!(code == 1 && told.contains("in lines 1 and 3"), "{code}, {told}");
     assert_eq!(std::fs::read_to_string(&path).unwrap(), "ann:x\nbob:x\nann:y\n");
 }
 
 #[test]
-fn two_edits_at_a_time_do_not_lose_a_user() {
+fn concurrent_edit_is_refused() {
     let (dir, _path, file) = file();
     std::fs::write(dir.path().join("passwords.new"), "").unwrap();
-    let (code, told) = refused(&["--stdin", &file, "ann"], b"x");
+    let (code, told) = run_failing(&["--stdin", &file, "ann"], b"x");
     assert!(code == 1 && told.contains("wait for the other brokerctl"), "{code}, {told}");
     assert!(dir.path().join("passwords.new").exists(), "the other one's lock was taken away");
 }

@@ -7,8 +7,8 @@ mod repeats;
 
 use std::time::Duration;
 
-pub use board::{Board, PAST};
-pub use command::{named, quoted};
+pub use board::{Board, MAX_PAST_ALARMS};
+pub use command::{command_with_name, quoted};
 pub use description::Description;
 pub use repeats::{Repeated, Repeats};
 
@@ -31,7 +31,7 @@ impl Severity {
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Found {
+pub struct AlarmCause {
     /// The kind of alarm, such as `partition`.
     pub name: &'static str,
     pub subject: String,
@@ -45,7 +45,7 @@ pub struct Found {
     pub patience: Duration,
 }
 
-impl Found {
+impl AlarmCause {
     /// A critical alarm without delay.
     #[must_use]
     pub fn critical(name: &'static str, subject: &str, what: impl Into<Description>, next: impl Into<String>) -> Self {

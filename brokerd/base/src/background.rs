@@ -17,25 +17,25 @@ pub fn lower_priority(by: i32) {
 /// The thread ends when this value is dropped, even with unfinished work.
 pub struct BackgroundThread {
     runtime: Handle,
-    _lives: oneshot::Sender<()>,
+    _stop_on_drop: oneshot::Sender<()>,
 }
 
 impl BackgroundThread {
     pub fn start(name: &str) -> io::Result<Self> {
-        Self::begin(name, || {})
+        Self::spawn(name, || {})
     }
 
     pub fn start_low_priority(name: &str) -> io::Result<Self> {
-        Self::begin(name, || lower_priority(LOW_PRIORITY))
+        Self::spawn(name, || lower_priority(LOW_PRIORITY))
     }
 
-    fn begin(name: &str, first: fn()) -> io::Result<Self> {
+    fn spawn(name: &str, first: fn()) -> io::Result<Self> {
         let (lives, ended) = oneshot::channel();
         if platform::simulation::is_active() {
-            return Ok(Self { runtime: Handle::current(), _lives: lives });
+            return Ok(Self { runtime: Handle::current(), _stop_on_drop: lives });
         }
         let runtime = Builder::new_current_thread().enable_all().build()?;
-        let background = Self { runtime: runtime.handle().clone(), _lives: lives };
+        let background = Self { runtime: runtime.handle().clone(), _stop_on_drop: lives };
         let run = move || {
             first();
             runtime.block_on(ended)

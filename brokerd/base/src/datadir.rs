@@ -3,8 +3,8 @@
 //!
 //! Every write blocks until the disk is synced, so async callers need a blocking thread.
 
-mod beside;
 mod entry;
+mod sibling;
 
 use std::fs::{DirBuilder, File, OpenOptions, Permissions};
 use std::io::{self, Read, Write};
@@ -15,41 +15,41 @@ use std::path::{Path, PathBuf};
 use parking_lot::Mutex;
 use rustix::fs::{CWD, FlockOperation, RenameFlags, flock, renameat_with};
 
-pub use self::beside::left_beside;
 #[doc(hidden)] // only for the other crates of brokerd
 pub use self::entry::{Entry, delete_old_replicas, delete_replicas};
+pub use self::sibling::last_used_sibling;
 
-const GENERATION: &str = "generation";
-const HIGH_WATER: &str = "hlc";
+const GENERATION_FILE: &str = "generation";
+const HIGH_WATER_FILE: &str = "hlc";
 /// See [`DataDir::retained`].
-const RETAINED: &str = "retained";
-const SEEDS: &str = "seeds";
-const PEERS: &str = "peers";
+const RETAINED_FILE: &str = "retained";
+const SEEDS_FILE: &str = "seeds";
+const PEERS_FILE: &str = "peers";
 /// The files of the view grow in steps of this size. One step holds the vote of a cluster with some twenty nodes.
-const VIEW_ROOM: usize = 16 << 10;
+const VIEW_SIZE_STEP: usize = 16 << 10;
 /// The limit on remembered seeds, and on peers. The oldest seeds are dropped first.
 const MAX_SEEDS: usize = 64;
 /// A host name of 253 bytes, with its port.
-const MAX_SEED: usize = 260;
+const MAX_SEED_LEN: usize = 260;
 /// No file of this module is larger.
-const LARGEST: u64 = (MAX_SEEDS * (MAX_SEED + 1)) as u64;
+const MAX_FILE_SIZE: u64 = (MAX_SEEDS * (MAX_SEED_LEN + 1)) as u64;
 
 const SECOND: u64 = 1000;
 const MINUTE: u64 = 60 * SECOND;
 
-const ANOTHER: &str = "as in --set node.data_dir=DIRECTORY";
+const DATA_DIR_HINT: &str = "as in --set node.data_dir=DIRECTORY";
 
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
     #[error("node.data_dir = {path}: in use by another brokerd{}: stop it, or give each node its own directory, \
-             {ANOTHER}",
+             {DATA_DIR_HINT}",
             .pid.as_ref().map(|pid| format!(" (process {pid})")).unwrap_or_default())]
     Locked {
         path: PathBuf,
         /// The process id that the other process wrote into the lock file.
         pid: Option<u32>,
     },
-    #[error("node.data_dir = {dir}: cannot {what} {file}: {error}{}", way_out(error))]
+    #[error("node.data_dir = {dir}: cannot {what} {file}: {error}{}", directory_hint(error))]
     Io {
         dir: PathBuf,
         what: &'static str,
@@ -66,14 +66,14 @@ pub enum Error {
 pub struct DataDir {
     path: PathBuf,
     lock: File,
-    names: Names,
+    names: FileNames,
     /// The content of the files. The lock is held during a write, so that writes stay in order.
     state: Mutex<State>,
 }
 
 /// The names that [`Entry`] has chosen.
 #[derive(Debug)]
-struct Names {
+struct FileNames {
     calendar: String,
     members: String,
     view: String,
@@ -99,19 +99,19 @@ impl DataDir {
         let lock = lock(path)?;
         Entry::ALL.into_iter().for_each(|entry| entry.report(path));
         let stores = [path.join("store"), Entry::Identities.path(path)];
-        stores.iter().try_for_each(|store| close(store)).map_err(failed("close to other users"))?;
+        stores.iter().try_for_each(|store| restrict_mode(store)).map_err(failed("close to other users"))?;
         let [calendar, members_name, view] =
             [Entry::Calendar, Entry::Members, Entry::View].map(|entry| entry.name(path));
-        let names = Names { calendar, members: members_name, view };
+        let names = FileNames { calendar, members: members_name, view };
         let dir = Self { path: path.to_owned(), lock, names, state: Mutex::default() };
         let state = State {
-            generation: dir.read(GENERATION, number)?.unwrap_or_default(),
-            high_water: dir.read(HIGH_WATER, number)?.unwrap_or_default(),
-            calendar: dir.read(&dir.names.calendar, pair)?,
-            retained: dir.read(RETAINED, pair)?,
-            seeds: dir.read(SEEDS, seeds)?.unwrap_or_default(),
-            peers: dir.read(PEERS, seeds)?.unwrap_or_default(),
-            members: dir.read(&dir.names.members, members)?.unwrap_or_default(),
+            generation: dir.read(GENERATION_FILE, parse_number)?.unwrap_or_default(),
+            high_water: dir.read(HIGH_WATER_FILE, parse_number)?.unwrap_or_default(),
+            calendar: dir.read(&dir.names.calendar, parse_pair)?,
+            retained: dir.read(RETAINED_FILE, parse_pair)?,
+            seeds: dir.read(SEEDS_FILE, parse_seeds)?.unwrap_or_default(),
+            peers: dir.read(PEERS_FILE, parse_seeds)?.unwrap_or_default(),
+            members: dir.read(&dir.names.members, parse_members)?.unwrap_or_default(),
         };
         *dir.state.lock() = state;
         Ok(dir)
@@ -130,7 +130,7 @@ impl DataDir {
     pub fn next_generation(&self, now_ns: u64) -> Result<u64, Error> {
         let mut state = self.state.lock();
         let next = now_ns.max(state.generation.saturating_add(1));
-        self.write(GENERATION, &format!("{next}\n"))?;
+        self.write(GENERATION_FILE, &format!("{next}\n"))?;
         state.generation = next;
         Ok(next)
     }
@@ -144,7 +144,7 @@ impl DataDir {
     pub fn save_high_water(&self, value: u64) -> Result<(), Error> {
         let mut state = self.state.lock();
         if value > state.high_water {
-            self.write(HIGH_WATER, &format!("{value}\n"))?;
+            self.write(HIGH_WATER_FILE, &format!("{value}\n"))?;
             state.high_water = value;
         }
         Ok(())
@@ -154,7 +154,7 @@ impl DataDir {
     pub fn correct_high_water(&self, value: u64) -> Result<(), Error> {
         let mut state = self.state.lock();
         if value < state.high_water {
-            self.write(HIGH_WATER, &format!("{value}\n"))?;
+            self.write(HIGH_WATER_FILE, &format!("{value}\n"))?;
             state.high_water = value;
         }
         Ok(())
@@ -188,7 +188,7 @@ impl DataDir {
     pub fn save_retained(&self, since: u64, horizon: u64) -> Result<(), Error> {
         let mut state = self.state.lock();
         if state.retained != Some((since, horizon)) {
-            self.write(RETAINED, &format!("{since} {horizon}\n"))?;
+            self.write(RETAINED_FILE, &format!("{since} {horizon}\n"))?;
             state.retained = Some((since, horizon));
         }
         Ok(())
@@ -210,7 +210,7 @@ impl DataDir {
         seeds.push(seed.to_owned());
         let excess = seeds.len().saturating_sub(MAX_SEEDS);
         seeds.drain(..excess);
-        self.write(SEEDS, &(seeds.join("\n") + "\n"))?;
+        self.write(SEEDS_FILE, &(seeds.join("\n") + "\n"))?;
         state.seeds = seeds;
         Ok(())
     }
@@ -225,7 +225,7 @@ impl DataDir {
         let mut state = self.state.lock();
         let peers: Vec<String> = peers.iter().filter(|peer| is_seed(peer)).take(MAX_SEEDS).cloned().collect();
         if state.peers != peers {
-            self.write(PEERS, &peers.iter().fold(String::new(), |text, peer| text + peer + "\n"))?;
+            self.write(PEERS_FILE, &peers.iter().fold(String::new(), |text, peer| text + peer + "\n"))?;
             state.peers = peers;
         }
         Ok(())
@@ -251,7 +251,7 @@ impl DataDir {
         self.remember_peers(&[])?;
         self.remember_members(&[])?;
         let mut state = self.state.lock();
-        self.write(SEEDS, "")?;
+        self.write(SEEDS_FILE, "")?;
         state.seeds.clear();
         Ok(())
     }
@@ -273,7 +273,10 @@ impl DataDir {
             let mut file = OpenOptions::new().write(true).create(true).truncate(false).mode(0o600).open(&spare)?;
             let size = usize::try_from(file.metadata()?.len()).unwrap_or(0);
             let mut bytes = text.as_bytes().to_vec();
-            bytes.resize(if size >= text.len() { size } else { (2 * text.len()).next_multiple_of(VIEW_ROOM) }, b' ');
+            bytes.resize(
+                if size >= text.len() { size } else { (2 * text.len()).next_multiple_of(VIEW_SIZE_STEP) },
+                b' ',
+            );
             file.write_all(&bytes)?;
             file.sync_all()
         };
@@ -286,7 +289,7 @@ impl DataDir {
             }
             File::open(&self.path)?.sync_all()
         };
-        written().map_err(|error| self.failed("write", &self.names.view, error))
+        written().map_err(|error| self.io_error("write", &self.names.view, error))
     }
 
     /// A node without replicas has no view.
@@ -310,15 +313,15 @@ impl DataDir {
         let file = match File::open(&path) {
             Ok(file) => file,
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
-            Err(error) => return Err(self.failed("open", name, error)),
+            Err(error) => return Err(self.io_error("open", name, error)),
         };
         let mut bytes = Vec::new();
-        file.take(LARGEST + 1).read_to_end(&mut bytes).map_err(|error| self.failed("read", name, error))?;
-        let fits = bytes.len() as u64 <= LARGEST;
+        file.take(MAX_FILE_SIZE + 1).read_to_end(&mut bytes).map_err(|error| self.io_error("read", name, error))?;
+        let fits = bytes.len() as u64 <= MAX_FILE_SIZE;
         let parsed = std::str::from_utf8(&bytes).ok().filter(|_| fits).and_then(parse);
         if parsed.is_none() {
             let aside = self.path.join(format!("{name}.corrupt"));
-            std::fs::rename(&path, &aside).map_err(|error| self.failed("set aside", name, error))?;
+            std::fs::rename(&path, &aside).map_err(|error| self.io_error("set aside", name, error))?;
             tracing::error!(file = %path.display(), renamed_to = %aside.display(), "cannot parse the file: treating it \
                                                                                     as empty");
         }
@@ -336,21 +339,21 @@ impl DataDir {
             std::fs::rename(&new, &path)?;
             File::open(&self.path)?.sync_all()
         };
-        written().map_err(|error| self.failed("write", name, error))
+        written().map_err(|error| self.io_error("write", name, error))
     }
 
-    fn failed(&self, what: &'static str, name: &str, error: io::Error) -> Error {
+    fn io_error(&self, what: &'static str, name: &str, error: io::Error) -> Error {
         Error::Io { dir: self.path.clone(), what, file: self.path.join(name), error }
     }
 }
 
 /// Suggests another directory, if that would help.
-fn way_out(error: &io::Error) -> String {
+fn directory_hint(error: &io::Error) -> String {
     use io::ErrorKind::{AlreadyExists, NotADirectory, NotFound, PermissionDenied, ReadOnlyFilesystem};
     match error.kind() {
         AlreadyExists | NotADirectory | NotFound | PermissionDenied | ReadOnlyFilesystem => {
             let user = rustix::process::geteuid().as_raw();
-            format!(": choose a directory that user {user} can write to, {ANOTHER}")
+            format!(": choose a directory that user {user} can write to, {DATA_DIR_HINT}")
         }
         _ => String::new(),
     }
@@ -358,7 +361,7 @@ fn way_out(error: &io::Error) -> String {
 
 /// Denies other users access to a store, because it contains client data. An earlier start may have created it with a
 /// permissive umask. Read access for a group, as for backups, is deliberate and stays.
-fn close(directory: &Path) -> io::Result<()> {
+fn restrict_mode(directory: &Path) -> io::Result<()> {
     let mode = match std::fs::metadata(directory) {
         Ok(meta) => meta.mode(),
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
@@ -400,17 +403,17 @@ impl Drop for DataDir {
 }
 
 /// Digits and a line end. No clock gives a value in the upper half of the range, which could not be raised further.
-fn number(text: &str) -> Option<u64> {
+fn parse_number(text: &str) -> Option<u64> {
     let number = text.strip_suffix('\n')?.parse().ok()?;
     (number <= u64::MAX / 2).then_some(number)
 }
 
-fn pair(text: &str) -> Option<(u64, u64)> {
+fn parse_pair(text: &str) -> Option<(u64, u64)> {
     let (since, horizon) = text.split_once(' ')?;
-    Some((since.parse().ok()?, number(horizon)?))
+    Some((since.parse().ok()?, parse_number(horizon)?))
 }
 
-fn seeds(text: &str) -> Option<Vec<String>> {
+fn parse_seeds(text: &str) -> Option<Vec<String>> {
     if text.is_empty() {
         return Some(Vec::new());
     }
@@ -418,7 +421,7 @@ fn seeds(text: &str) -> Option<Vec<String>> {
     lines.map(|line| is_seed(line).then(|| line.to_owned())).collect()
 }
 
-fn members(text: &str) -> Option<Vec<(String, SocketAddr)>> {
+fn parse_members(text: &str) -> Option<Vec<(String, SocketAddr)>> {
     let member = |line: &str| {
         let (name, address) = line.split_once(' ').filter(|(name, _)| !name.is_empty())?;
         Some((name.to_owned(), address.parse().ok()?))
@@ -430,7 +433,7 @@ fn members(text: &str) -> Option<Vec<(String, SocketAddr)>> {
 fn is_seed(text: &str) -> bool {
     let port = text.rsplit_once(':').filter(|(host, _)| !host.is_empty()).map(|(_, port)| port);
     let printable = text.bytes().all(|byte| byte.is_ascii_graphic());
-    printable && text.len() <= MAX_SEED && port.is_some_and(|port| port.parse::<u16>().is_ok_and(|port| port != 0))
+    printable && text.len() <= MAX_SEED_LEN && port.is_some_and(|port| port.parse::<u16>().is_ok_and(|port| port != 0))
 }
 
 #[cfg(test)]

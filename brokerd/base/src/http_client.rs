@@ -3,7 +3,7 @@
 //! sets a deadline.
 
 mod connection;
-mod kept;
+mod pool;
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::path::{Path, PathBuf};
@@ -18,8 +18,8 @@ use http_body_util::Full;
 use hyper::body::Bytes;
 use hyper::header::{self, HeaderMap, HeaderName, HeaderValue};
 use hyper::{Method, Request, StatusCode, Uri};
-pub use kept::Kept;
-use kept::Open;
+pub use pool::HttpPool;
+use pool::PooledConnection;
 use rustls::ClientConfig;
 use rustls::pki_types::ServerName;
 use serde_json::Value;
@@ -31,15 +31,15 @@ use tokio_rustls::TlsConnector;
 pub const TOO_LARGE: &str = "its answer: length limit exceeded";
 
 /// Kubernetes needs about 1 MiB to describe a thousand endpoints.
-const LARGEST_ANSWER: usize = 4 << 20;
+const MAX_RESPONSE_SIZE: usize = 4 << 20;
 /// For files with a password or a token.
-const LARGEST_FILE: u64 = 1 << 20;
+const MAX_FILE_SIZE: u64 = 1 << 20;
 /// The delay between attempts to connect to the addresses of one name (RFC 8305, 5).
-const NEXT: Duration = Duration::from_millis(250);
+const ATTEMPT_DELAY: Duration = Duration::from_millis(250);
 
 /// Most clouds serve instance metadata, with its secrets, in 169.254.0.0/16. These are the other addresses: AWS over
 /// IPv6, Alibaba, Azure, Oracle.
-const METADATA: [IpAddr; 4] = [
+const METADATA_ADDRESSES: [IpAddr; 4] = [
     IpAddr::V6(Ipv6Addr::new(0xfd00, 0xec2, 0, 0, 0, 0, 0, 0x254)),
     IpAddr::V4(Ipv4Addr::new(100, 100, 100, 200)),
     IpAddr::V4(Ipv4Addr::new(168, 63, 129, 16)),
@@ -47,7 +47,7 @@ const METADATA: [IpAddr; 4] = [
 ];
 
 #[derive(Default)]
-pub struct Question<'a> {
+pub struct HttpRequest<'a> {
     /// `scheme://host:port`
     pub base: &'a str,
     pub ca_file: Option<&'a Path>,
@@ -73,13 +73,13 @@ pub struct Question<'a> {
     pub is_guarded: bool,
     /// A pool of connections to reuse. If a reused connection has broken, the request is repeated on a new one, so the
     /// service may see it twice. Failed connection attempts back off.
-    pub kept: Option<&'a Kept>,
+    pub kept: Option<&'a HttpPool>,
 }
 
 /// Whether an authentication service can have this address. Refuses the metadata services of clouds, and addresses that
 /// do not belong to a single machine.
 #[must_use]
-pub(crate) fn is_service(address: IpAddr) -> bool {
+pub(crate) fn is_allowed_address(address: IpAddr) -> bool {
     // A NAT64 address (RFC 6052) ends with the IPv4 address.
     let address = match address.to_canonical() {
         IpAddr::V6(ip) if ip.segments()[..6] == [0x64, 0xff9b, 0, 0, 0, 0] => {
@@ -92,55 +92,55 @@ pub(crate) fn is_service(address: IpAddr) -> bool {
         IpAddr::V4(ip) => ip.is_link_local() || ip.is_broadcast(),
         IpAddr::V6(ip) => ip.is_unicast_link_local(),
     };
-    !is_local && !address.is_unspecified() && !address.is_multicast() && !METADATA.contains(&address)
+    !is_local && !address.is_unspecified() && !address.is_multicast() && !METADATA_ADDRESSES.contains(&address)
 }
 
 #[derive(Debug)]
-pub struct Trouble {
+pub struct HttpError {
     pub status: Option<StatusCode>,
     pub why: String,
 }
 
-impl From<String> for Trouble {
+impl From<String> for HttpError {
     fn from(why: String) -> Self {
         Self { status: None, why }
     }
 }
 
-impl From<Trouble> for String {
-    fn from(trouble: Trouble) -> Self {
+impl From<HttpError> for String {
+    fn from(trouble: HttpError) -> Self {
         trouble.why
     }
 }
 
 /// Sends the request, and returns the JSON body of a successful response.
-pub async fn ask(question: Question<'_>) -> Result<Value, Trouble> {
+pub async fn fetch_json(question: HttpRequest<'_>) -> Result<Value, HttpError> {
     let (status, body) = send(question).await?;
     let answer: Result<Value, _> = serde_json::from_slice(&body);
     if status.is_success() {
         return answer.map_err(|error| format!("its answer is not JSON: {error}").into());
     }
     // Both etcd and Kubernetes describe the error in `message`.
-    let message = answer.ok().and_then(|answer| answer["message"].as_str().map(shown));
+    let message = answer.ok().and_then(|answer| answer["message"].as_str().map(escape_for_log));
     let why = format!("{status}{}", message.map(|message| format!(": {message}")).unwrap_or_default());
-    Err(Trouble { status: Some(status), why })
+    Err(HttpError { status: Some(status), why })
 }
 
 /// Sends the request, and returns the response, whatever its status.
 // Without the box, each crate that awaits this would compile hyper's client again.
 #[must_use]
 #[inline(never)]
-pub fn send(question: Question<'_>) -> Pin<Box<dyn Future<Output = Result<Answer, String>> + Send + '_>> {
+pub fn send(question: HttpRequest<'_>) -> Pin<Box<dyn Future<Output = Result<StatusAndBody, String>> + Send + '_>> {
     Box::pin(exchange(question))
 }
 
-type Answer = (StatusCode, Bytes);
+type StatusAndBody = (StatusCode, Bytes);
 
-async fn exchange(question: Question<'_>) -> Result<Answer, String> {
+async fn exchange(question: HttpRequest<'_>) -> Result<StatusAndBody, String> {
     let uri: Uri = question.base.parse().map_err(|error| format!("invalid URL: {error}"))?;
     let authority = uri.authority().ok_or_else(|| "is no URL".to_owned())?.clone();
-    let request = request(&question, authority.as_str())?;
-    let largest = if question.largest == 0 { LARGEST_ANSWER } else { question.largest };
+    let request = build_request(&question, authority.as_str())?;
+    let largest = if question.largest == 0 { MAX_RESPONSE_SIZE } else { question.largest };
     let open = || Box::pin(open(&question, &uri, authority.host().trim_matches(['[', ']'])));
     match question.kept {
         Some(kept) => kept.exchange(request, largest, open).await,
@@ -148,7 +148,7 @@ async fn exchange(question: Question<'_>) -> Result<Answer, String> {
     }
 }
 
-async fn open(question: &Question<'_>, uri: &Uri, host: &str) -> Result<Open, String> {
+async fn open(question: &HttpRequest<'_>, uri: &Uri, host: &str) -> Result<PooledConnection, String> {
     let keys = match (question.ca_file, question.kept) {
         (Some(_), _) => Keys::new("ca_file"),
         (None, Some(_)) => Keys::TLS_CA.with_certificate(), // a backend
@@ -159,7 +159,8 @@ async fn open(question: &Question<'_>, uri: &Uri, host: &str) -> Result<Open, St
     let stream = async {
         let found = tokio::net::lookup_host((host, port)).await?;
         // Connect to the checked addresses, because a second look-up could return others.
-        let (may, may_not): (Vec<_>, Vec<_>) = found.partition(|it| !question.is_guarded || is_service(it.ip()));
+        let (may, may_not): (Vec<_>, Vec<_>) =
+            found.partition(|it| !question.is_guarded || is_allowed_address(it.ip()));
         if let ([], [first, ..]) = (&may[..], &may_not[..]) {
             return Err(std::io::Error::other(format!("{} is not the address of a service", first.ip())));
         }
@@ -167,7 +168,7 @@ async fn open(question: &Question<'_>, uri: &Uri, host: &str) -> Result<Open, St
     };
     let stream = stream.await.map_err(|error: std::io::Error| format!("cannot connect: {error}"))?;
     if !is_secure {
-        return Open::over(stream, keys).await;
+        return PooledConnection::handshake(stream, keys).await;
     }
     let config = match question.trust.clone() {
         Some(config) => config,
@@ -181,7 +182,7 @@ async fn open(question: &Question<'_>, uri: &Uri, host: &str) -> Result<Open, St
     let name = ServerName::try_from(host.to_owned()).map_err(|error| error.to_string())?;
     let stream = TlsConnector::from(config).connect(name, stream).await;
     let stream = stream.map_err(|error| format!("TLS: {}", keys.describe(&error)))?;
-    Open::over(stream, keys).await
+    PooledConnection::handshake(stream, keys).await
 }
 
 /// Connects to the first address that answers.
@@ -189,7 +190,7 @@ pub async fn connect(addresses: Vec<SocketAddr>) -> std::io::Result<TcpStream> {
     let mut tries = JoinSet::new(); // dropping it cancels the slower ones
     for (address, at) in addresses.into_iter().zip(0..) {
         tries.spawn(crate::boxed(async move {
-            tokio::time::sleep(NEXT * at).await;
+            tokio::time::sleep(ATTEMPT_DELAY * at).await;
             TcpStream::connect(address).await
         }));
     }
@@ -203,7 +204,7 @@ pub async fn connect(addresses: Vec<SocketAddr>) -> std::io::Result<TcpStream> {
     Err(last)
 }
 
-fn request(question: &Question<'_>, authority: &str) -> Result<Request<Full<Bytes>>, String> {
+fn build_request(question: &HttpRequest<'_>, authority: &str) -> Result<Request<Full<Bytes>>, String> {
     let wrong = |what: &str| format!("the {what} contains characters that HTTP does not allow");
     let mut request = Request::new(Full::new(Bytes::new()));
     *request.uri_mut() = question.path.parse().map_err(|_| wrong("path"))?;
@@ -231,7 +232,7 @@ fn request(question: &Question<'_>, authority: &str) -> Result<Request<Full<Byte
 }
 
 /// Truncates and escapes untrusted text for a log line.
-pub fn shown(text: &str) -> String {
+pub fn escape_for_log(text: &str) -> String {
     const MAX_LENGTH: usize = 200;
     text.chars().take(MAX_LENGTH).flat_map(char::escape_debug).collect()
 }
@@ -244,7 +245,7 @@ pub fn trust(ca_file: &Path, own: Option<&(PathBuf, PathBuf)>) -> Result<Arc<Cli
 /// Reads a small file, without its line end. Call this for each use, because rotation replaces the file.
 pub async fn read(path: &Path) -> Result<String, String> {
     let owned = path.to_owned();
-    let reading = crate::blocking(move || files::read_text(&owned, LARGEST_FILE, files::Others::ReadAndWrite));
+    let reading = crate::blocking(move || files::read_text(&owned, MAX_FILE_SIZE, files::Others::ReadAndWrite));
     let read = reading.await.map_err(|error| error.to_string()).flatten();
     let mut text = read.map_err(|why| format!("{} {why}", path.display()))?;
     text.truncate(text.trim_end().len());
@@ -260,8 +261,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn no_address_of_the_machine_s_own_cloud_is_that_of_a_service() {
-        let is_service = |text: &str| is_service(text.parse().unwrap());
+    fn cloud_metadata_addresses_are_refused() {
+        let is_service = |text: &str| is_allowed_address(text.parse().unwrap());
         for address in ["127.0.0.1", "10.0.0.7", "192.0.2.1", "::1", "2001:db8::1", "fd00::7", "64:ff9b::a00:7"] {
             assert!(is_service(address), "{address}");
         }
@@ -274,7 +275,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn slow_address_delays_the_next_briefly() {
+    async fn connect_skips_unresponsive_addresses() {
         let bound = || {
             let socket = Socket::new(Domain::IPV4, Type::STREAM, None).unwrap();
             socket.bind(&SocketAddr::from(([127, 0, 0, 1], 0)).into()).unwrap();

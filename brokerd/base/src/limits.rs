@@ -19,7 +19,7 @@ pub fn raise_open_files() -> (u64, u64) {
 /// nodes and operators. The store stops if it cannot open a file. The kernel assigns the lowest free number, so a new
 /// descriptor shows how many are in use.
 #[must_use]
-pub fn descriptors_of_clients() -> u64 {
+pub fn client_fd_limit() -> u64 {
     let most = getrlimit(Resource::Nofile).current.unwrap_or(u64::MAX);
     most - (most / 4).min(2_048)
 }
@@ -29,12 +29,12 @@ pub fn descriptors_of_clients() -> u64 {
 pub fn memory() -> Option<u64> {
     let cgroups = std::fs::read_to_string("/proc/self/cgroup").unwrap_or_default();
     let limit = cgroup_limit(Path::new("/sys/fs/cgroup"), &cgroups);
-    kilobytes("/proc/meminfo", "MemTotal:").into_iter().chain(limit).min()
+    read_kb_field("/proc/meminfo", "MemTotal:").into_iter().chain(limit).min()
 }
 
 /// The bytes to leave free on the file system of a directory, by default.
 #[must_use]
-pub fn room_to_leave(directory: &Path) -> u64 {
+pub fn default_disk_reserve(directory: &Path) -> u64 {
     let size = rustix::fs::statvfs(directory).map_or(u64::MAX, |stat| stat.f_blocks.saturating_mul(stat.f_frsize));
     (size / 4).min(256 << 20)
 }
@@ -42,10 +42,10 @@ pub fn room_to_leave(directory: &Path) -> u64 {
 /// The bytes of memory that the process uses, without pages that the kernel could read from a file again.
 #[must_use]
 pub fn resident() -> Option<u64> {
-    kilobytes("/proc/self/status", "RssAnon:")
+    read_kb_field("/proc/self/status", "RssAnon:")
 }
 
-fn kilobytes(file: &str, name: &str) -> Option<u64> {
+fn read_kb_field(file: &str, name: &str) -> Option<u64> {
     let text = std::fs::read_to_string(file).ok()?;
     let line = text.lines().find_map(|line| line.strip_prefix(name))?;
     line.trim().strip_suffix(" kB")?.parse::<u64>().ok()?.checked_mul(1024)
@@ -85,7 +85,7 @@ mod tests {
     #[test]
     fn some_descriptors_are_not_for_clients() {
         let most = getrlimit(Resource::Nofile).current.unwrap_or(u64::MAX);
-        assert!((most / 2..most).contains(&descriptors_of_clients()), "of {most}");
+        assert!((most / 2..most).contains(&client_fd_limit()), "of {most}");
     }
 
     #[test]
@@ -109,7 +109,7 @@ mod tests {
     }
 
     #[test]
-    fn what_the_process_takes_and_may_take_is_known() {
+    fn memory_use_and_limit_are_readable() {
         let (taken, there) = (resident().unwrap(), memory().unwrap());
         assert!((100_000..there).contains(&taken), "{taken} of {there}");
     }

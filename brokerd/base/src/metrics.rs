@@ -1,17 +1,17 @@
 //! The counters of the node, named as in `emqx_ctl broker metrics`. Each thread counts in a block of its own, and a
 //! reader adds the blocks up. So messages never wait for a lock here.
 
-mod figures;
-mod spans;
+mod descriptions;
+mod histograms;
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-pub use figures::{figures, help};
+pub use descriptions::{all_metrics, help};
+use histograms::Spans;
+pub use histograms::{COMMIT, Histogram, Span, spans};
 use parking_lot::Mutex;
-use spans::Spans;
-pub use spans::{COMMIT, Histogram, Span, spans};
 
 macro_rules! metrics {
     ($($variant:ident = $name:literal: $help:literal,)*) => {
@@ -295,7 +295,7 @@ impl Metrics {
     }
     #[must_use]
     pub fn histograms(&self) -> Vec<Histogram> {
-        spans::totals(self.0.lock().iter().map(|block| &block.spans))
+        histograms::totals(self.0.lock().iter().map(|block| &block.spans))
     }
 }
 

@@ -12,10 +12,10 @@ use rustix::time::{ClockId, clock_gettime};
 use tokio::time::{MissedTickBehavior, interval, timeout};
 
 /// How long to wait for a manager that does not read. systemd can queue hundreds of messages.
-const TIMEOUT: Duration = Duration::from_millis(100);
-const BEATS: u32 = 4;
+const SEND_TIMEOUT: Duration = Duration::from_millis(100);
+const PINGS_PER_TIMEOUT: u32 = 4;
 /// The time left for a shutdown after its last status message.
-const EXTENSION: Duration = Duration::from_secs(30);
+const STOP_EXTENSION: Duration = Duration::from_secs(30);
 
 #[derive(Clone, Debug, Default)]
 pub struct Manager {
@@ -28,12 +28,12 @@ impl Manager {
     /// Reads `NOTIFY_SOCKET`, `WATCHDOG_USEC` and `WATCHDOG_PID`.
     #[must_use]
     pub fn here() -> Self {
-        Self::of(std::process::id(), |name| std::env::var_os(name))
+        Self::from_variables(std::process::id(), |name| std::env::var_os(name))
     }
 
-    fn of(pid: u32, variable: impl Fn(&str) -> Option<OsString>) -> Self {
+    fn from_variables(pid: u32, variable: impl Fn(&str) -> Option<OsString>) -> Self {
         let Some(socket) = variable("NOTIFY_SOCKET") else { return Self::default() };
-        let address = address(&socket)
+        let address = parse_address(&socket)
             .inspect_err(|error| tracing::warn!(?socket, %error, "cannot use NOTIFY_SOCKET: systemd gets no status"));
         let number = |name| variable(name).and_then(|text| text.to_str()?.parse::<u64>().ok());
         let is_for_us = number("WATCHDOG_PID").is_none_or(|whose| whose == u64::from(pid));
@@ -42,37 +42,37 @@ impl Manager {
     }
 
     pub fn status(&self, status: &str) {
-        self.tell("", status);
+        self.send_status("", status);
     }
 
     /// Clients can connect, or a reload is complete.
     pub fn ready(&self, status: &str) {
-        self.tell("READY=1\n", status);
+        self.send_status("READY=1\n", status);
     }
 
     pub fn reloading(&self) {
         let now = clock_gettime(ClockId::Monotonic);
         let micros = now.tv_sec * 1_000_000 + now.tv_nsec / 1_000;
-        self.tell(&format!("RELOADING=1\nMONOTONIC_USEC={micros}\n"), "reloading");
+        self.send_status(&format!("RELOADING=1\nMONOTONIC_USEC={micros}\n"), "reloading");
     }
 
     pub fn stopping(&self) {
-        self.tell("STOPPING=1\n", "stopping");
+        self.send_status("STOPPING=1\n", "stopping");
     }
 
     /// Asks for more time to stop while this is polled, as long as `status` returns.
     pub async fn extend_stop(&self, status: impl AsyncFn() -> String) {
         loop {
-            tokio::time::sleep(EXTENSION / 30).await;
+            tokio::time::sleep(STOP_EXTENSION / 30).await;
             let status = status().await;
-            self.tell(&format!("EXTEND_TIMEOUT_USEC={}\n", EXTENSION.as_micros()), &status);
+            self.send_status(&format!("EXTEND_TIMEOUT_USEC={}\n", STOP_EXTENSION.as_micros()), &status);
         }
     }
 
     /// Sends watchdog messages while this is polled, as long as `answers` returns true in time.
     pub async fn watch(&self, answers: impl AsyncFn() -> bool) {
         let Some(deadline) = self.watchdog else { return std::future::pending().await };
-        let pause = deadline / BEATS;
+        let pause = deadline / PINGS_PER_TIMEOUT;
         let mut interval = interval(pause);
         interval.set_missed_tick_behavior(MissedTickBehavior::Delay);
         loop {
@@ -88,7 +88,7 @@ impl Manager {
         }
     }
 
-    fn tell(&self, what: &str, status: &str) {
+    fn send_status(&self, what: &str, status: &str) {
         if self.address.is_some() {
             self.send(&format!("{what}STATUS={}\n", status.replace('\n', " ")));
         }
@@ -97,7 +97,7 @@ impl Manager {
     fn send(&self, message: &str) {
         let Some(address) = &self.address else { return };
         let sent = UnixDatagram::unbound().and_then(|socket| {
-            socket.set_write_timeout(Some(TIMEOUT))?;
+            socket.set_write_timeout(Some(SEND_TIMEOUT))?;
             socket.connect_addr(address)?;
             socket.send(message.as_bytes())
         });
@@ -108,7 +108,7 @@ impl Manager {
 }
 
 /// An absolute path, or an abstract name after `@`.
-fn address(socket: &OsStr) -> io::Result<SocketAddr> {
+fn parse_address(socket: &OsStr) -> io::Result<SocketAddr> {
     match socket.as_bytes() {
         [b'@', name @ ..] => SocketAddr::from_abstract_name(name),
         [b'/', ..] => SocketAddr::from_pathname(socket),
@@ -126,10 +126,10 @@ mod tests {
 
     fn manager(socket: &str, watchdog: &[(&str, &str)]) -> Manager {
         let find = |name: &str| watchdog.iter().find(|(known, _)| *known == name).map(|(_, value)| (*value).into());
-        Manager::of(7, |name| if name == "NOTIFY_SOCKET" { Some(socket.into()) } else { find(name) })
+        Manager::from_variables(7, |name| if name == "NOTIFY_SOCKET" { Some(socket.into()) } else { find(name) })
     }
 
-    fn heard(socket: &UnixDatagram) -> Option<String> {
+    fn receive(socket: &UnixDatagram) -> Option<String> {
         let mut bytes = [0; 256];
         socket.set_nonblocking(true).unwrap();
         let count = socket.recv(&mut bytes).ok()?;
@@ -146,16 +146,16 @@ mod tests {
         for (socket, address) in [(at_path, path.display().to_string()), (at_name, format!("@{name}"))] {
             let manager = manager(&address, &[]);
             manager.ready("two\nlines");
-            assert_eq!(heard(&socket).unwrap(), "READY=1\nSTATUS=two lines\n");
+            assert_eq!(receive(&socket).unwrap(), "READY=1\nSTATUS=two lines\n");
             manager.reloading();
-            assert!(heard(&socket).unwrap().starts_with("RELOADING=1\nMONOTONIC_USEC="));
+            assert!(receive(&socket).unwrap().starts_with("RELOADING=1\nMONOTONIC_USEC="));
             manager.stopping();
-            assert_eq!(heard(&socket).unwrap(), "STOPPING=1\nSTATUS=stopping\n");
+            assert_eq!(receive(&socket).unwrap(), "STOPPING=1\nSTATUS=stopping\n");
         }
     }
 
     #[test]
-    fn a_manager_that_does_not_read_or_is_gone_holds_nobody_up() {
+    fn stalled_or_missing_manager_does_not_block() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("notify");
         let socket = UnixDatagram::bind(&path).unwrap();
@@ -176,7 +176,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn there_are_signs_of_life_only_while_the_workers_answer() {
+    async fn watchdog_pings_only_while_workers_respond() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("notify");
         let socket = UnixDatagram::bind(&path).unwrap();
@@ -185,9 +185,9 @@ mod tests {
         let answers = async || if alive.get() { true } else { std::future::pending().await };
         let period = Duration::from_millis(3900); // so that no message is due exactly at the end
         let _ = timeout(period, manager.watch(&answers)).await;
-        assert_eq!(std::iter::from_fn(|| heard(&socket)).collect::<String>(), "WATCHDOG=1\n".repeat(4));
+        assert_eq!(std::iter::from_fn(|| receive(&socket)).collect::<String>(), "WATCHDOG=1\n".repeat(4));
         alive.set(false);
         let _ = timeout(period, manager.watch(&answers)).await;
-        assert_eq!(heard(&socket), None);
+        assert_eq!(receive(&socket), None);
     }
 }

@@ -18,7 +18,7 @@ impl Step {
     const ALL: [Self; 3] = [Self::NewClients, Self::WaitingQos0, Self::Publishers];
 
     /// When the step begins, in percent of the limit.
-    const fn begins(self) -> u64 {
+    const fn threshold(self) -> u64 {
         match self {
             Self::NewClients => 80,
             Self::WaitingQos0 => 90,
@@ -26,7 +26,7 @@ impl Step {
         }
     }
 
-    const fn name(self) -> &'static str {
+    const fn description(self) -> &'static str {
         match self {
             Self::NewClients => "new clients are refused",
             Self::WaitingQos0 => "QoS 0 messages for slow clients are dropped",
@@ -36,12 +36,12 @@ impl Step {
 }
 
 /// How far memory must fall below a step's threshold to end the step, in percent of the limit.
-const SLACK: u64 = 10;
+const HYSTERESIS: u64 = 10;
 
 #[derive(Debug)]
 pub struct Overload {
-    bound: u64,
-    held: AtomicU64,
+    limit: u64,
+    used: AtomicU64,
     step: AtomicU8,
 }
 
@@ -49,18 +49,18 @@ impl Overload {
     /// `bound` is in bytes; 0 is no limit.
     #[must_use]
     pub const fn new(bound: u64) -> Self {
-        Self { bound, held: AtomicU64::new(0), step: AtomicU8::new(0) }
+        Self { limit: bound, used: AtomicU64::new(0), step: AtomicU8::new(0) }
     }
 
     /// Updates the memory in use, in bytes.
     pub fn told(&self, held: u64) {
         let reached = |slack: u64| {
-            let is_reached = |step: &Step| self.bound > 0 && held >= self.bound / 100 * (step.begins() - slack);
+            let is_reached = |step: &Step| self.limit > 0 && held >= self.limit / 100 * (step.threshold() - slack);
             Step::ALL.into_iter().filter(is_reached).last().map_or(0, |step| step as u8)
         };
-        self.held.store(held, Ordering::Relaxed);
+        self.used.store(held, Ordering::Relaxed);
         let before = self.step.load(Ordering::Relaxed);
-        self.step.store(before.clamp(reached(0), reached(SLACK)), Ordering::Relaxed);
+        self.step.store(before.clamp(reached(0), reached(HYSTERESIS)), Ordering::Relaxed);
     }
 
     #[must_use]
@@ -83,8 +83,8 @@ impl Overload {
     /// The MiB in use, the limit, and the steps that the node has taken. `None` if it has taken none.
     #[must_use]
     pub fn state(&self) -> Option<(u64, u64, String)> {
-        let steps: Vec<&str> = Step::ALL.into_iter().filter(|step| self.sheds(*step)).map(Step::name).collect();
-        (!steps.is_empty()).then(|| (self.held.load(Ordering::Relaxed) >> 20, self.bound >> 20, steps.join(", ")))
+        let steps: Vec<&str> = Step::ALL.into_iter().filter(|step| self.sheds(*step)).map(Step::description).collect();
+        (!steps.is_empty()).then(|| (self.used.load(Ordering::Relaxed) >> 20, self.limit >> 20, steps.join(", ")))
     }
 }
 
@@ -119,7 +119,7 @@ mod tests {
     }
 
     #[test]
-    fn it_says_how_much_and_what_for() {
+    fn reason_names_usage_and_steps() {
         let overload = Overload::new(100 * MIB);
         assert_eq!(overload.why(), None);
         overload.told(91 * MIB);

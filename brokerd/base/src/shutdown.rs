@@ -22,10 +22,10 @@ impl Signals {
     /// expect, because the user does not want to wait. This runs as long as the process, so the owner of the runtime
     /// spawns it.
     pub async fn obey(self, token: CancellationToken) {
-        self.obey_or(token, |code| std::process::exit(code)).await;
+        self.handle_with(token, |code| std::process::exit(code)).await;
     }
 
-    async fn obey_or(mut self, token: CancellationToken, exit: impl FnOnce(i32)) {
+    async fn handle_with(mut self, token: CancellationToken, exit: impl FnOnce(i32)) {
         let first = self.next().await;
         tracing::info!(signal = first.as_raw_value(), "stopping; a second signal stops at once");
         token.cancel();
@@ -54,7 +54,7 @@ mod tests {
     async fn second_signal_exits_at_once() {
         let (token, (code_tx, mut code_rx)) = (CancellationToken::new(), tokio::sync::oneshot::channel());
         let signals = Signals::install().unwrap();
-        tokio::spawn(signals.obey_or(token.clone(), |code| code_tx.send(code).unwrap()));
+        tokio::spawn(signals.handle_with(token.clone(), |code| code_tx.send(code).unwrap()));
         assert!(!token.is_cancelled());
         kill_process(getpid(), Signal::TERM).unwrap();
         token.cancelled().await;

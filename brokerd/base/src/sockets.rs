@@ -10,7 +10,7 @@ use brokerd_config::Listen;
 use tokio::net::{TcpListener, TcpStream};
 
 /// How often to try another port, if the kernel chose one that is in use on the second address.
-const TRIES: usize = 16;
+const MAX_BIND_ATTEMPTS: usize = 16;
 
 /// Binds the addresses of `key` by `bind`, which returns a socket and its address. The second address of `localhost` is
 /// left out if it is not available, as on a machine without IPv6. Returns what is bound, with the actual port.
@@ -22,7 +22,7 @@ pub fn bind<S>(
     listen: Listen,
     bind: impl Fn(SocketAddr) -> io::Result<(S, SocketAddr)>,
 ) -> io::Result<(Vec<S>, Listen)> {
-    let mut tries = 1..=TRIES;
+    let mut tries = 1..=MAX_BIND_ATTEMPTS;
     loop {
         let (first, address) = bind(listen.address())?;
         let bound = listen.at(address.port());
@@ -91,7 +91,7 @@ mod tests {
     }
 
     /// Binds texts instead of sockets, on a machine where `refuses` returns the errors.
-    fn bound(refuses: impl Fn(SocketAddr) -> Option<ErrorKind>) -> io::Result<(Vec<String>, String)> {
+    fn bind_fake(refuses: impl Fn(SocketAddr) -> Option<ErrorKind>) -> io::Result<(Vec<String>, String)> {
         let chosen = std::cell::Cell::new(5000);
         let (sockets, listen) = bind("health.listen", localhost(), |mut address| {
             if address.port() == 0 {
@@ -106,26 +106,26 @@ mod tests {
     #[test]
     fn localhost_is_both_addresses_at_one_port() {
         assert_eq!(
-            bound(|_| None).unwrap(),
+            bind_fake(|_| None).unwrap(),
             (vec!["127.0.0.1:5001".into(), "[::1]:5001".into()], "localhost:5001".into())
         );
     }
 
     #[test]
     fn machine_without_ipv6_has_one_address() {
-        let found = bound(|address| address.is_ipv6().then_some(ErrorKind::AddrNotAvailable)).unwrap();
+        let found = bind_fake(|address| address.is_ipv6().then_some(ErrorKind::AddrNotAvailable)).unwrap();
         assert_eq!(found, (vec!["127.0.0.1:5001".into()], "127.0.0.1:5001".into()));
     }
 
     #[test]
     fn chosen_port_is_free_on_both() {
         let is_taken = |address: SocketAddr| address.is_ipv6() && address.port() < 5004;
-        assert_eq!(bound(|address| is_taken(address).then_some(ErrorKind::AddrInUse)).unwrap().1, "localhost:5004");
+        assert_eq!(bind_fake(|address| is_taken(address).then_some(ErrorKind::AddrInUse)).unwrap().1, "localhost:5004");
     }
 
     #[test]
-    fn address_that_cannot_be_had_is_an_error() {
-        let error = bound(|address| address.is_ipv4().then_some(ErrorKind::AddrInUse)).unwrap_err();
+    fn unavailable_first_address_is_an_error() {
+        let error = bind_fake(|address| address.is_ipv4().then_some(ErrorKind::AddrInUse)).unwrap_err();
         assert_eq!(error.kind(), ErrorKind::AddrInUse);
     }
 }

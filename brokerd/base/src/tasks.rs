@@ -16,18 +16,18 @@ pub struct Aborted;
 /// Starts work on a thread that may block. The work finishes even if nobody waits for it.
 pub fn blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> Boxed<'static, Result<T, Aborted>> {
     let (done_tx, done_rx) = oneshot::channel();
-    start(Box::new(move || {
+    spawn_work(Box::new(move || {
         let result = work();
         after_sync(Box::new(move || drop(done_tx.send(result))));
     }));
-    outcome(done_rx)
+    await_result(done_rx)
 }
 
-fn outcome<T: Send + 'static>(done_rx: oneshot::Receiver<T>) -> Boxed<'static, Result<T, Aborted>> {
+fn await_result<T: Send + 'static>(done_rx: oneshot::Receiver<T>) -> Boxed<'static, Result<T, Aborted>> {
     Box::pin(async { done_rx.await.map_err(|_| Aborted) })
 }
 
-fn start(work: Box<dyn FnOnce() + Send>) {
+fn spawn_work(work: Box<dyn FnOnce() + Send>) {
     if simulation::is_active() {
         tokio::spawn(boxed(async move { work() }));
     } else {

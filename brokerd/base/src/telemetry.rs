@@ -22,18 +22,18 @@ use tracing_subscriber::fmt::format::{DefaultFields, Writer};
 use tracing_subscriber::fmt::{FmtContext, FormatEvent, MakeWriter, SubscriberBuilder};
 use tracing_subscriber::{EnvFilter, Registry};
 
-use self::lines::Lines;
+use self::lines::LineQueue;
 use self::raised::Filters;
 pub use self::raised::Raised;
 
-static OUTPUT: LazyLock<Lines> = LazyLock::new(|| Lines::to(std::io::stdout()));
-static LOG: LazyLock<Lines> = LazyLock::new(|| Lines::to(std::io::stderr()));
+static OUTPUT: LazyLock<LineQueue> = LazyLock::new(|| LineQueue::spawn(std::io::stdout()));
+static LOG: LazyLock<LineQueue> = LazyLock::new(|| LineQueue::spawn(std::io::stderr()));
 /// How long to wait at the end until the last lines are read.
-const TIMEOUT: Duration = Duration::from_secs(1);
+const FLUSH_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Applies a filter, if one is given, and returns the active one. It is global, because the process has one log.
-type Exchange = Box<dyn Fn(Option<EnvFilter>) -> Option<String> + Send + Sync>;
-static EXCHANGE: OnceLock<Exchange> = OnceLock::new();
+type FilterSwap = Box<dyn Fn(Option<EnvFilter>) -> Option<String> + Send + Sync>;
+static FILTER_SWAP: OnceLock<FilterSwap> = OnceLock::new();
 static FILTERS: Mutex<Filters> = Mutex::new(Filters::new());
 static IS_JSON: AtomicBool = AtomicBool::new(false);
 /// The number of `-v`, which also applies to a reloaded filter.
@@ -55,20 +55,20 @@ pub fn init(filter: &str, verbose: u8) -> Result<(), Error> {
 
 /// Like [`init`], in the `format` of `log.format`.
 pub fn open(filter: &str, verbose: u8, format: LogFormat) -> Result<(), Error> {
-    let own = directives(&quiet(filter), verbose);
+    let own = directives(&quiet_libraries(filter), verbose);
     let filter = EnvFilter::try_new(modules::to_paths(&own))?;
-    let ansi = colours(std::io::stderr().is_terminal(), std::env::var_os("NO_COLOR").as_deref());
+    let ansi = use_colours(std::io::stderr().is_terminal(), std::env::var_os("NO_COLOR").as_deref());
     let subscriber = tracing_subscriber::fmt()
         .with_env_filter(filter)
-        .with_writer(Output)
+        .with_writer(LogWriter)
         .with_ansi(ansi)
         // After a failed write, it would print to standard error again, and panic there.
         .log_internal_errors(false);
-    begin(subscriber.event_format(CurrentFormat))?;
-    FILTERS.lock().own = own;
+    install(subscriber.event_format(CurrentFormat))?;
+    FILTERS.lock().base = own;
     VERBOSE.store(verbose, Ordering::Relaxed);
     set_format(format);
-    std::panic::set_hook(Box::new(say_panic)); // the default hook waits for a reader
+    std::panic::set_hook(Box::new(print_panic)); // the default hook waits for a reader
     Ok(())
 }
 
@@ -77,8 +77,8 @@ pub fn reconfigure(old: &config::Log, new: &config::Log) {
     set_format(new.format);
     if old.filter != new.filter {
         let mut filters = FILTERS.lock();
-        filters.own = directives(&quiet(&new.filter), VERBOSE.load(Ordering::Relaxed));
-        let _ = put_in_force(&filters); // the filter was checked, so this fails only in a process without a log
+        filters.base = directives(&quiet_libraries(&new.filter), VERBOSE.load(Ordering::Relaxed));
+        let _ = apply_filters(&filters); // the filter was checked, so this fails only in a process without a log
     }
 }
 
@@ -104,7 +104,7 @@ impl FormatEvent<Registry, DefaultFields> for CurrentFormat {
     }
 }
 
-fn begin(subscriber: SubscriberBuilder<DefaultFields, CurrentFormat, EnvFilter, Output>) -> Result<(), Error> {
+fn install(subscriber: SubscriberBuilder<DefaultFields, CurrentFormat, EnvFilter, LogWriter>) -> Result<(), Error> {
     let subscriber = subscriber.with_filter_reloading();
     let handle = subscriber.reload_handle();
     tracing::subscriber::set_global_default(subscriber.finish()).map_err(|_| Error::Twice)?;
@@ -112,47 +112,47 @@ fn begin(subscriber: SubscriberBuilder<DefaultFields, CurrentFormat, EnvFilter, 
         new.map_or(Ok(()), |new| handle.reload(new)).ok()?;
         handle.with_current(|filter| modules::to_log_names(&filter.to_string()).into_owned()).ok()
     };
-    EXCHANGE.set(Box::new(exchange)).map_err(|_| Error::Twice)
+    FILTER_SWAP.set(Box::new(exchange)).map_err(|_| Error::Twice)
 }
 
 /// Writes the lines of the log. The caller waits briefly until its line is written, because the process may end next.
 /// Lines about clients do not wait, so that they do not delay other clients.
-struct Output;
+struct LogWriter;
 
-const OF_CLIENTS: [&str; 3] = ["brokerd_engine::worker", "brokerd::clients", "brokerd::trace"];
+const CLIENT_TARGETS: [&str; 3] = ["brokerd_engine::worker", "brokerd::clients", "brokerd::trace"];
 
-impl<'a> MakeWriter<'a> for Output {
-    type Writer = Lines;
+impl<'a> MakeWriter<'a> for LogWriter {
+    type Writer = LineQueue;
 
-    fn make_writer(&'a self) -> Lines {
+    fn make_writer(&'a self) -> LineQueue {
         LOG.clone()
     }
 
-    fn make_writer_for(&'a self, about: &Metadata<'_>) -> Lines {
-        let is_of_clients = OF_CLIENTS.iter().any(|target| about.target().starts_with(target));
-        if is_of_clients && *about.level() > Level::WARN { LOG.unwaited() } else { LOG.clone() }
+    fn make_writer_for(&'a self, about: &Metadata<'_>) -> LineQueue {
+        let is_of_clients = CLIENT_TARGETS.iter().any(|target| about.target().starts_with(target));
+        if is_of_clients && *about.level() > Level::WARN { LOG.non_blocking() } else { LOG.clone() }
     }
 }
 
-pub fn say(line: impl std::fmt::Display) {
+pub fn print_line(line: impl std::fmt::Display) {
     OUTPUT.push(format!("{line}\n").into());
 }
 
-pub fn say_why(error: &anyhow::Error) {
-    LOG.push(plain(format!("brokerd: {error:#}\n")).into());
+pub fn print_error(error: &anyhow::Error) {
+    LOG.push(format_raw_line(format!("brokerd: {error:#}\n")).into());
 }
 
-fn say_panic(panic: &PanicHookInfo<'_>) {
+fn print_panic(panic: &PanicHookInfo<'_>) {
     let (thread, trace) = (std::thread::current(), Backtrace::capture());
     let trace = if trace.status() == BacktraceStatus::Captured { format!("{trace}\n") } else { String::new() };
-    LOG.push(plain(format!("thread `{}` {panic}\n{trace}", thread.name().unwrap_or_default())).into());
-    LOG.flush(TIMEOUT); // the process may end now
+    LOG.push(format_raw_line(format!("thread `{}` {panic}\n{trace}", thread.name().unwrap_or_default())).into());
+    LOG.flush(FLUSH_TIMEOUT); // the process may end now
 }
 
 /// Waits until the last lines are written, unless nobody reads them.
 pub fn finish() {
-    OUTPUT.flush(TIMEOUT);
-    LOG.flush(TIMEOUT);
+    OUTPUT.flush(FLUSH_TIMEOUT);
+    LOG.flush(FLUSH_TIMEOUT);
 }
 
 /// The log lines that were dropped since the start, because nobody read them in time.
@@ -161,65 +161,65 @@ pub fn dropped() -> u64 {
 }
 
 /// Formats a line that is not an event like the other lines of the log.
-fn plain(text: String) -> String {
-    if IS_JSON.load(Ordering::Relaxed) { json::line(&text) } else { text }
+fn format_raw_line(text: String) -> String {
+    if IS_JSON.load(Ordering::Relaxed) { json::error_line(&text) } else { text }
 }
 
 /// Changes the log filter until the process ends, and returns the active one. An empty `filter` changes nothing.
 /// Temporarily raised levels stay raised.
-pub fn log_by(filter: &str) -> Result<String, String> {
+pub fn set_filter(filter: &str) -> Result<String, String> {
     if filter.is_empty() {
-        settle();
-        return exchange(None);
+        expire_levels();
+        return swap_filter(None);
     }
     if !config::is_log_filter(filter) {
         return Err(format!("expected {}", config::LOG_FILTERS));
     }
     let mut filters = FILTERS.lock();
-    filters.own = quiet(filter);
-    put_in_force(&filters)
+    filters.base = quiet_libraries(filter);
+    apply_filters(&filters)
 }
 
 /// Temporarily raises the log level of a module, such as `cluster`, or of a target as in the log. The caller must call
 /// [`expire_levels`] when the time is over.
-pub fn raise(room: &str, level: &str, lasts: Duration) -> Result<String, String> {
+pub fn raise_level(room: &str, level: &str, lasts: Duration) -> Result<String, String> {
     let target = modules::target(room)?;
     if !config::is_log_filter(&format!("{target}={level}")) || !config::is_log_filter(level) {
         return Err(format!("`{level}` is not a valid level: use error, warn, info, debug or trace"));
     }
     let mut filters = FILTERS.lock();
-    filters.settle(Instant::now());
+    filters.expire(Instant::now());
     filters.raise(&target, level, lasts)?;
-    put_in_force(&filters)
+    apply_filters(&filters)
 }
 
 /// Resets the levels whose time is over.
-pub fn settle() {
+pub fn expire_levels() {
     let mut filters = FILTERS.lock();
-    if filters.settle(Instant::now()) {
-        let _ = put_in_force(&filters); // the filter was valid before
+    if filters.expire(Instant::now()) {
+        let _ = apply_filters(&filters); // the filter was valid before
     }
 }
 
 #[must_use]
 pub fn raised() -> Vec<Raised> {
-    settle();
+    expire_levels();
     FILTERS.lock().raised().to_vec()
 }
 
-fn put_in_force(filters: &Filters) -> Result<String, String> {
-    exchange(Some(EnvFilter::try_new(modules::to_paths(&filters.text())).map_err(|error| error.to_string())?))
+fn apply_filters(filters: &Filters) -> Result<String, String> {
+    swap_filter(Some(EnvFilter::try_new(modules::to_paths(&filters.text())).map_err(|error| error.to_string())?))
 }
 
-fn exchange(new: Option<EnvFilter>) -> Result<String, String> {
-    let exchanged = EXCHANGE.get().and_then(|exchange| exchange(new));
+fn swap_filter(new: Option<EnvFilter>) -> Result<String, String> {
+    let exchanged = FILTER_SWAP.get().and_then(|exchange| exchange(new));
     exchanged.ok_or_else(|| "this process has no log".into())
 }
 
 /// Silences three libraries, unless the filter names them. Outsiders can make chitchat log messages, which we count
 /// instead. The state of a bridge shows the Kafka client's errors. openraft reports each request to a node that is
 /// down.
-fn quiet(filter: &str) -> String {
+fn quiet_libraries(filter: &str) -> String {
     let levels = [("chitchat", "error"), ("rdkafka", "error"), ("openraft", "off")];
     let quiet = levels.into_iter().filter(|(library, _)| !filter.contains(library));
     quiet.map(|(library, level)| format!("{library}={level},")).chain([filter.to_owned()]).collect()
@@ -236,7 +236,7 @@ fn directives(filter: &str, verbose: u8) -> String {
 }
 
 /// Follows <https://no-color.org>: any value that is not empty disables colours.
-fn colours(terminal: bool, no_color: Option<&OsStr>) -> bool {
+fn use_colours(terminal: bool, no_color: Option<&OsStr>) -> bool {
     terminal && no_color.is_none_or(OsStr::is_empty)
 }
 
@@ -256,10 +256,10 @@ mod tests {
     }
 
     #[test]
-    fn colours_need_a_terminal_and_no_objection() {
-        assert!(colours(true, None));
-        assert!(colours(true, Some(OsStr::new(""))));
-        assert!(!colours(true, Some(OsStr::new("1"))));
-        assert!(!colours(false, None));
+    fn colours_need_terminal_and_unset_no_color() {
+        assert!(use_colours(true, None));
+        assert!(use_colours(true, Some(OsStr::new(""))));
+        assert!(!use_colours(true, Some(OsStr::new("1"))));
+        assert!(!use_colours(false, None));
     }
 }

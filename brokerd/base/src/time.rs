@@ -10,13 +10,13 @@ use tokio::time::Instant;
 
 mod machine;
 
-pub use machine::{doubted, hear, set_back_by};
+pub use machine::{disputed_offset, record_peer_time, set_back_by};
 
 /// In milliseconds. A wall clock that is behind by less is not wrong.
-const DRIFT: u64 = 1000;
+const TOLERANCE_MS: u64 = 1000;
 
 /// How far before the start a time can be, in milliseconds: ten years.
-const PAST: u64 = 10 * 365 * 24 * 3600 * 1000;
+const START_OFFSET_MS: u64 = 10 * 365 * 24 * 3600 * 1000;
 
 /// The wall clock, since 1970. If somebody sets it and other nodes contradict the new time, the old time continues.
 #[must_use]
@@ -41,7 +41,7 @@ fn millis(time: Duration) -> u64 {
 /// The monotonic clock of a node, for all its durations and deadlines.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct NodeClock {
-    began: Instant,
+    started: Instant,
     calendar: Calendar,
 }
 
@@ -65,7 +65,7 @@ impl NodeClock {
     /// For a node that stores nothing, or whose data other nodes read.
     #[must_use]
     pub fn start() -> Self {
-        Self { began: Instant::now(), calendar: Calendar::Wall }
+        Self { started: Instant::now(), calendar: Calendar::Wall }
     }
 
     /// For a node that stores everything for itself. `before` has the calendar and the wall clock when the previous
@@ -80,12 +80,12 @@ impl NodeClock {
     #[must_use]
     #[inline]
     pub fn now(&self) -> Time {
-        Time(PAST.saturating_add(millis(self.uptime())))
+        Time(START_OFFSET_MS.saturating_add(millis(self.uptime())))
     }
 
     #[must_use]
     pub fn uptime(&self) -> Duration {
-        self.began.elapsed()
+        self.started.elapsed()
     }
 
     /// Uses the current wall clock, so that a correction of that clock corrects this time too.
@@ -101,7 +101,7 @@ impl NodeClock {
             Calendar::Wall => wall_millis(),
             Calendar::Own(start) => start.saturating_add(uptime),
         };
-        Reading { now: Time(PAST.saturating_add(uptime)), wall }
+        Reading { now: Time(START_OFFSET_MS.saturating_add(uptime)), wall }
     }
 }
 
@@ -121,44 +121,49 @@ impl Reading {
 /// The wall clock was behind when the node started, as on a board without a battery. How long the node was off is
 /// unknown until that clock is corrected.
 #[derive(Debug)]
-pub struct Gap {
+pub struct ClockGap {
     /// The wall clock when the previous process last saved it.
-    then: UnixMillis,
+    saved_wall: UnixMillis,
     /// The time up to which the calendar has counted the downtime.
-    counted: UnixMillis,
-    found: Instant,
+    counted_until: UnixMillis,
+    found_at: Instant,
     is_open: AtomicBool,
 }
 
-impl Gap {
+impl ClockGap {
     /// Looks for a gap at the start. `before` is the same as for [`NodeClock::go_on`]. `is_shared` means that the
     /// calendar is the wall clock, and so is behind too.
     #[must_use]
     pub fn find(before: Option<(UnixMillis, UnixMillis)>, is_shared: bool) -> Option<Self> {
         let ((_, then), now) = (before?, wall_millis());
         let counted = if is_shared { now } else { then };
-        let is_behind = now.saturating_add(DRIFT) < then;
-        is_behind.then(|| Self { then, counted, found: Instant::now(), is_open: AtomicBool::new(true) })
+        let is_behind = now.saturating_add(TOLERANCE_MS) < then;
+        is_behind.then(|| Self {
+            saved_wall: then,
+            counted_until: counted,
+            found_at: Instant::now(),
+            is_open: AtomicBool::new(true),
+        })
     }
 
     /// The wall clock, or its earliest possible correct value. This is saved with the calendar.
     #[must_use]
     pub fn wall(&self) -> UnixMillis {
-        let least = self.then.saturating_add(millis(self.found.elapsed()));
+        let least = self.saved_wall.saturating_add(millis(self.found_at.elapsed()));
         if self.is_open.load(Ordering::Acquire) { least } else { wall_millis() }
     }
 
     /// The milliseconds that the calendar did not count, once the wall clock is corrected.
     #[must_use]
     pub fn length(&self) -> Option<u64> {
-        let found = wall_millis().saturating_sub(millis(self.found.elapsed()));
-        (found >= self.then).then(|| found - self.counted)
+        let found = wall_millis().saturating_sub(millis(self.found_at.elapsed()));
+        (found >= self.saved_wall).then(|| found - self.counted_until)
     }
 
     /// How long ago the gap was found.
     #[must_use]
     pub fn age(&self) -> Duration {
-        self.found.elapsed()
+        self.found_at.elapsed()
     }
 
     /// The wall clock is right from now on.
@@ -196,11 +201,11 @@ mod tests {
     #[test]
     fn slow_wall_clock_leaves_a_gap() {
         let wall = wall_millis();
-        assert!(Gap::find(None, false).is_none() && Gap::find(Some((0, wall - 5000)), false).is_none());
-        let gap = Gap::find(Some((0, wall + DAY)), false).unwrap();
+        assert!(ClockGap::find(None, false).is_none() && ClockGap::find(Some((0, wall - 5000)), false).is_none());
+        let gap = ClockGap::find(Some((0, wall + DAY)), false).unwrap();
         assert_eq!(gap.length(), None);
         assert!(is_near(gap.wall(), wall + DAY), "a restart before it is set right counts from there");
-        let gap = Gap { then: wall - 5000, counted: wall - 5000, ..gap }; // as if the clock had been corrected since
+        let gap = ClockGap { saved_wall: wall - 5000, counted_until: wall - 5000, ..gap }; // as if the clock had been corrected since
         assert!(is_near(gap.length().unwrap(), 5000));
         gap.close();
         assert!(is_near(gap.wall(), wall));

@@ -9,10 +9,10 @@ use mqtt::{Message, PacketId, Qos};
 
 use crate::{Action, Direction, Envelope};
 
-const NAME: &str = "brokerd-rejected";
+const PROPERTY_NAME: &str = "brokerd-rejected";
 /// Must stay below the number of packet identifiers.
 const MAX_LETTERS: usize = 60_000;
-const MAX_REASON: usize = 300;
+const MAX_REASON_LEN: usize = 300;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Retry {
@@ -36,18 +36,18 @@ pub struct DeadLetter {
 #[derive(Debug, Default)]
 pub(crate) struct DeadLetters {
     pub(crate) is_open: bool,
-    limit: usize,
-    refuses: bool,
+    max_bytes: usize,
+    refuses_when_full: bool,
     /// Keyed by a sequence number in the order of arrival.
     letters: BTreeMap<u64, DeadLetter>,
-    places: HashMap<u128, u64>,
-    last_place: u64,
+    sequence_by_id: HashMap<u128, u64>,
+    last_sequence: u64,
     /// The sizes of the messages that are being stored and have not arrived yet, by id.
-    coming: HashMap<u128, usize>,
+    pending: HashMap<u128, usize>,
     /// The total size of the stored and the pending messages.
     bytes: usize,
     to_store: Vec<(u128, Message)>,
-    wanted: VecDeque<u128>,
+    retry_queue: VecDeque<u128>,
     /// Whether the last message was refused for lack of capacity.
     pub(crate) is_full: bool,
     pub(crate) dropped: u64,
@@ -55,11 +55,15 @@ pub(crate) struct DeadLetters {
 
 impl DeadLetters {
     pub(crate) fn new(limit: usize, refuses: bool) -> Self {
-        Self { limit, refuses, ..Self::default() }
+        Self { max_bytes: limit, refuses_when_full: refuses, ..Self::default() }
     }
 
     pub(crate) fn close(&mut self) {
-        *self = Self { dropped: self.dropped, last_place: self.last_place, ..Self::new(self.limit, self.refuses) };
+        *self = Self {
+            dropped: self.dropped,
+            last_sequence: self.last_sequence,
+            ..Self::new(self.max_bytes, self.refuses_when_full)
+        };
     }
 
     pub(crate) fn len(&self) -> usize {
@@ -71,16 +75,17 @@ impl DeadLetters {
     }
 
     /// Begins to store a message. Returns false if that is impossible now.
-    pub(crate) fn take(&mut self, envelope: &Envelope, direction: Direction, why: &str, wall: u64) -> bool {
-        if !self.is_open || self.coming.contains_key(&envelope.id) {
+    pub(crate) fn try_store(&mut self, envelope: &Envelope, direction: Direction, why: &str, wall: u64) -> bool {
+        if !self.is_open || self.pending.contains_key(&envelope.id) {
             return false;
         }
         let message = encode(envelope, direction, why, wall);
-        let (count, size) = (self.letters.len() + self.coming.len(), message.heap_size());
-        self.is_full = self.refuses && count > 0 && (count >= MAX_LETTERS || self.bytes + size > self.limit);
+        let (count, size) = (self.letters.len() + self.pending.len(), message.heap_size());
+        self.is_full =
+            self.refuses_when_full && count > 0 && (count >= MAX_LETTERS || self.bytes + size > self.max_bytes);
         if !self.is_full {
             self.bytes += size;
-            self.coming.insert(envelope.id, size);
+            self.pending.insert(envelope.id, size);
             self.to_store.push((envelope.id, message));
         }
         !self.is_full
@@ -90,20 +95,23 @@ impl DeadLetters {
         (!self.to_store.is_empty()).then(|| Action::Store(std::mem::take(&mut self.to_store)))
     }
 
-    pub(crate) fn stop_expecting(&mut self, id: u128) {
-        self.bytes -= self.coming.remove(&id).unwrap_or(0);
+    pub(crate) fn remove_pending(&mut self, id: u128) {
+        self.bytes -= self.pending.remove(&id).unwrap_or(0);
     }
 
-    pub(crate) fn arrived(&mut self, packet_id: PacketId, message: &Message, actions: &mut VecDeque<Action>) {
+    pub(crate) fn handle_delivery(&mut self, packet_id: PacketId, message: &Message, actions: &mut VecDeque<Action>) {
         let letter = decode(packet_id, message);
         let id = letter.envelope.id;
-        self.stop_expecting(id);
+        self.remove_pending(id);
         self.remove(id, actions); // a crash before the queue's acknowledgement stores a message twice
         self.bytes += letter.size;
-        self.last_place += 1;
-        self.places.insert(id, self.last_place);
-        self.letters.insert(self.last_place, letter);
-        while !self.refuses && self.letters.len() > 1 && (self.letters.len() > MAX_LETTERS || self.bytes > self.limit) {
+        self.last_sequence += 1;
+        self.sequence_by_id.insert(id, self.last_sequence);
+        self.letters.insert(self.last_sequence, letter);
+        while !self.refuses_when_full
+            && self.letters.len() > 1
+            && (self.letters.len() > MAX_LETTERS || self.bytes > self.max_bytes)
+        {
             let Some(oldest) = self.letters.values().next().map(|letter| letter.envelope.id) else { break };
             self.remove(oldest, actions);
             self.dropped += 1;
@@ -111,25 +119,25 @@ impl DeadLetters {
     }
 
     pub(crate) fn remove(&mut self, id: u128, actions: &mut VecDeque<Action>) {
-        if let Some(letter) = self.places.remove(&id).and_then(|place| self.letters.remove(&place)) {
+        if let Some(letter) = self.sequence_by_id.remove(&id).and_then(|place| self.letters.remove(&place)) {
             (self.bytes, self.is_full) = (self.bytes - letter.size, false);
             actions.push_back(Action::AcknowledgeLetter(letter.packet_id));
         }
     }
 
     fn get(&mut self, id: u128) -> Option<&mut DeadLetter> {
-        self.letters.get_mut(self.places.get(&id)?)
+        self.letters.get_mut(self.sequence_by_id.get(&id)?)
     }
 
     pub(crate) fn retry(&mut self, id: u128) {
         if let Some(letter) = self.get(id).filter(|letter| letter.retry == Retry::No) {
             letter.retry = Retry::Wanted;
-            self.wanted.push_back(id);
+            self.retry_queue.push_back(id);
         }
     }
 
     pub(crate) fn next_retry(&mut self) -> Option<(Direction, Arc<Envelope>)> {
-        while let Some(id) = self.wanted.pop_front() {
+        while let Some(id) = self.retry_queue.pop_front() {
             if let Some(letter) = self.get(id) {
                 letter.retry = Retry::Running;
                 return Some((letter.direction, letter.envelope.clone()));
@@ -139,7 +147,7 @@ impl DeadLetters {
     }
 
     /// Keeps the message, and updates its reason and time.
-    pub(crate) fn keep(&mut self, id: u128, why: String, wall: u64) {
+    pub(crate) fn record_failed_retry(&mut self, id: u128, why: String, wall: u64) {
         if let Some(letter) = self.get(id) {
             (letter.retry, letter.why, letter.rejected_at) = (Retry::No, why, wall);
         }
@@ -149,7 +157,7 @@ impl DeadLetters {
     pub(crate) fn restart_retries(&mut self) {
         for letter in self.letters.values_mut().rev().filter(|letter| letter.retry == Retry::Running) {
             letter.retry = Retry::Wanted;
-            self.wanted.push_front(letter.envelope.id);
+            self.retry_queue.push_front(letter.envelope.id);
         }
     }
 }
@@ -157,10 +165,10 @@ impl DeadLetters {
 fn encode(envelope: &Envelope, direction: Direction, why: &str, wall: u64) -> Message {
     let Envelope { id, at, message } = envelope;
     let direction = if direction == Direction::Out { "out" } else { "in" };
-    let why: String = why.chars().filter(|letter| *letter != '\0').take(MAX_REASON).collect();
+    let why: String = why.chars().filter(|letter| *letter != '\0').take(MAX_REASON_LEN).collect();
     let facts = format!("{id:032x} {direction} {at} {wall} {} {} {why}", message.qos as u8, u8::from(message.retain));
     let mut properties = Vec::new();
-    codec::put_user_property(&mut properties, NAME, &facts);
+    codec::put_user_property(&mut properties, PROPERTY_NAME, &facts);
     properties.extend_from_slice(message.properties());
     let mut letter = Message::new(message.topic(), &properties, message.payload());
     letter.qos = Qos::AtLeastOnce;
@@ -170,10 +178,10 @@ fn encode(envelope: &Envelope, direction: Direction, why: &str, wall: u64) -> Me
 /// A message without readable metadata is kept too, with a digest as its id.
 fn decode(packet_id: PacketId, stored: &Message) -> DeadLetter {
     let facts = match codec::properties(stored.properties()).next() {
-        Some(Property::User(NAME, facts)) => Some(facts),
+        Some(Property::User(PROPERTY_NAME, facts)) => Some(facts),
         _ => None,
     };
-    let own = facts.map_or(0, |facts| 5 + NAME.len() + facts.len());
+    let own = facts.map_or(0, |facts| 5 + PROPERTY_NAME.len() + facts.len());
     let mut message = Message::new(stored.topic(), &stored.properties()[own..], stored.payload());
     let mut words = facts.unwrap_or_default().splitn(7, ' ');
     let id = words.next().and_then(|id| u128::from_str_radix(id, 16).ok());

@@ -18,12 +18,12 @@ impl Envelope {
     }
 
     /// Identifies the topic in sets and maps.
-    pub(crate) fn key(&self) -> u64 {
-        key_of(&self.message)
+    pub(crate) fn topic_key(&self) -> u64 {
+        topic_hash(&self.message)
     }
 }
 
-pub(crate) fn key_of(message: &Message) -> u64 {
+pub(crate) fn topic_hash(message: &Message) -> u64 {
     xxhash_rust::xxh3::xxh3_64(message.topic_bytes())
 }
 

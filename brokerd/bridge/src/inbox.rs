@@ -30,7 +30,7 @@ pub(crate) enum Stage {
 }
 
 #[derive(Debug)]
-pub(crate) struct Open {
+pub(crate) struct Unconfirmed {
     pub(crate) packet_id: Option<PacketId>,
     pub(crate) envelope: Envelope,
     pub(crate) stage: Stage,
@@ -40,8 +40,8 @@ pub(crate) struct Open {
     pub(crate) is_orphan: bool,
 }
 
-impl Open {
-    pub(crate) fn answer(&self) -> Option<Action> {
+impl Unconfirmed {
+    pub(crate) fn acknowledgement(&self) -> Option<Action> {
         let kind = if self.envelope.message.qos == Qos::ExactlyOnce { AckKind::PubRec } else { AckKind::PubAck };
         self.packet_id.filter(|_| !self.is_orphan).map(|id| Action::Answer(kind, id))
     }
@@ -49,52 +49,52 @@ impl Open {
 
 #[derive(Debug, Default)]
 pub(crate) struct Inbox {
-    pub(crate) open: VecDeque<Open>,
+    pub(crate) unconfirmed: VecDeque<Unconfirmed>,
     bytes: usize,
     /// The target's PUBREL packets that this broker has not answered.
     pub(crate) releases: VecDeque<PacketId>,
     /// The digest of the last message, and the subscriptions that it came for.
-    last: (u64, Vec<u32>),
+    last_message: (u64, Vec<u32>),
     /// Whether the target has ever deleted a retained message.
-    pub(crate) has_deleted: bool,
+    pub(crate) has_deleted_retained: bool,
 }
 
 impl Inbox {
     pub(crate) fn clear(&mut self) {
-        *self = Self { has_deleted: self.has_deleted, ..Self::default() };
+        *self = Self { has_deleted_retained: self.has_deleted_retained, ..Self::default() };
     }
 
-    pub(crate) fn is_settled(&self) -> bool {
-        self.open.is_empty() && self.releases.is_empty()
+    pub(crate) fn is_empty(&self) -> bool {
+        self.unconfirmed.is_empty() && self.releases.is_empty()
     }
 
-    pub(crate) fn has_room(&self, window: usize) -> bool {
-        self.open.len() < window && self.bytes < MAX_BYTES
+    pub(crate) fn has_capacity(&self, window: usize) -> bool {
+        self.unconfirmed.len() < window && self.bytes < MAX_BYTES
     }
 
-    pub(crate) fn push(&mut self, open: Open) {
+    pub(crate) fn push(&mut self, open: Unconfirmed) {
         self.bytes += open.envelope.message.heap_size();
-        self.open.push_back(open);
+        self.unconfirmed.push_back(open);
     }
 
-    pub(crate) fn take(&mut self, is_it: impl Fn(&Open) -> bool) -> Option<Open> {
-        let open = self.open.remove(self.open.iter().position(is_it)?)?;
+    pub(crate) fn take(&mut self, is_it: impl Fn(&Unconfirmed) -> bool) -> Option<Unconfirmed> {
+        let open = self.unconfirmed.remove(self.unconfirmed.iter().position(is_it)?)?;
         self.bytes -= open.envelope.message.heap_size();
         Some(open)
     }
 
     /// Whether this repeats the last message for another subscription. Some brokers send one copy per subscription.
-    pub(crate) fn is_second_copy(&mut self, incoming: &Incoming) -> bool {
+    pub(crate) fn is_duplicate(&mut self, incoming: &Incoming) -> bool {
         let Incoming { subscription_ids: ids, message, .. } = incoming;
         if ids.is_empty() {
             return false;
         }
         let digest = xxh3_64(message.topic_bytes()).rotate_left(1) ^ xxh3_64(message.payload());
-        let is_copy = self.last.0 == digest && ids.iter().all(|id| !self.last.1.contains(id));
+        let is_copy = self.last_message.0 == digest && ids.iter().all(|id| !self.last_message.1.contains(id));
         if !is_copy {
-            self.last = (digest, Vec::new());
+            self.last_message = (digest, Vec::new());
         }
-        self.last.1.extend(ids);
+        self.last_message.1.extend(ids);
         is_copy
     }
 }

@@ -59,7 +59,7 @@ impl Settings {
     /// Whether this bridge has sent a message that now arrives at this broker again, with the same topic and payload.
     #[must_use]
     pub fn is_echo(&self, message: &Message) -> bool {
-        self.marks.went_out(message, || Some(self.translate(Direction::Out, message.topic())?.0))
+        self.marks.was_sent(message, || Some(self.translate(Direction::Out, message.topic())?.0))
     }
 
     /// The name of a topic on the other side, and the QoS of its topic line. `None` if no line matches the topic.
@@ -73,7 +73,7 @@ impl Settings {
     }
 
     /// Whether the target can change this local topic too.
-    pub(crate) fn comes_in(&self, topic: &str) -> bool {
+    pub(crate) fn is_incoming(&self, topic: &str) -> bool {
         self.lines.iter().any(|line| line.comes_in && mqtt::topic::matches(&line.here.filter, topic))
     }
 }

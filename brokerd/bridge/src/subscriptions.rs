@@ -12,11 +12,11 @@ use crate::{Action, Note, Settings, Terms};
 
 #[derive(Debug, PartialEq, Eq)]
 enum State {
-    Wanted,
+    Pending,
     Granted,
     Refused {
         why: String,
-        again_at: Time,
+        retry_at: Time,
     },
     /// A wider subscription delivers its messages. Both together would cause duplicates.
     Covered,
@@ -26,13 +26,13 @@ enum State {
 struct Subscription {
     filter: String,
     /// Without `$share/GROUP/`.
-    plain: String,
+    plain_filter: String,
     qos: Qos,
     /// Whether outgoing messages change its retained messages too.
-    is_both: bool,
+    is_two_way: bool,
     fingerprint: u32,
     /// Whether the queue has a [`Note`] with this fingerprint.
-    is_noted: bool,
+    is_recorded: bool,
     state: State,
     refusals: u32,
 }
@@ -41,7 +41,7 @@ struct Subscription {
 pub(crate) struct Subscriptions {
     all: Vec<Subscription>,
     /// The subscription that waits for its SUBACK, and since when.
-    pub(crate) asked: Option<(usize, Time)>,
+    pub(crate) awaiting_suback: Option<(usize, Time)>,
     terms: Option<Terms>,
     /// When a subscription last requested all retained messages.
     pub(crate) fetched_at: Option<Time>,
@@ -61,30 +61,30 @@ impl Subscriptions {
             let qos = near().filter(|it| covers(&plain, &it.there.filter)).map(|it| it.qos).max().unwrap_or(line.qos);
             let is_both = settings.lines.iter().any(|out| out.goes_out && overlap(&out.there.filter, &plain));
             if all.iter().all(|known| known.filter != filter) {
-                let state = State::Wanted;
+                let state = State::Pending;
                 all.push(Subscription {
                     filter,
-                    plain,
+                    plain_filter: plain,
                     qos,
-                    is_both,
+                    is_two_way: is_both,
                     fingerprint,
-                    is_noted: false,
+                    is_recorded: false,
                     state,
                     refusals: 0,
                 });
             }
         }
-        Self { all, asked: None, terms: None, fetched_at: None }
+        Self { all, awaiting_suback: None, terms: None, fetched_at: None }
     }
 
-    pub(crate) fn has_both(&self) -> bool {
-        self.all.iter().any(|one| one.is_both)
+    pub(crate) fn has_two_way(&self) -> bool {
+        self.all.iter().any(|one| one.is_two_way)
     }
 
     /// Reads the subscription records of the queue, and unsubscribes from the filters of removed topic lines.
-    pub(crate) fn read_notes(&mut self, notes: Vec<Note>, actions: &mut VecDeque<Action>) {
+    pub(crate) fn load_records(&mut self, notes: Vec<Note>, actions: &mut VecDeque<Action>) {
         for one in &mut self.all {
-            one.is_noted = notes.iter().any(|note| note.filter == one.filter && note.fingerprint == one.fingerprint);
+            one.is_recorded = notes.iter().any(|note| note.filter == one.filter && note.fingerprint == one.fingerprint);
         }
         for Note { filter, .. } in notes.into_iter().filter(|note| self.all.iter().all(|one| one.filter != note.filter))
         {
@@ -97,11 +97,11 @@ impl Subscriptions {
         self.terms = Some(terms);
         for one in &mut self.all {
             if !is_known {
-                one.note(false, actions);
+                one.set_recorded(false, actions);
             }
             if !matches!(one.state, State::Refused { .. }) {
                 // In 3.1.1, each SUBSCRIBE brings all retained messages again.
-                one.state = if one.is_noted && !terms.is_v5 { State::Granted } else { State::Wanted };
+                one.state = if one.is_recorded && !terms.is_v5 { State::Granted } else { State::Pending };
             }
         }
     }
@@ -109,15 +109,15 @@ impl Subscriptions {
     /// Returns whether a subscription counts as the cause. `why` is `None` if no subscription can be the cause.
     pub(crate) fn disconnected(&mut self, why: Option<&str>, now: Time) -> bool {
         self.terms = None;
-        let Some(((at, _), why)) = self.asked.take().zip(why) else { return false };
+        let Some(((at, _), why)) = self.awaiting_suback.take().zip(why) else { return false };
         self.all[at].refuse(why, MAX_FLAPPING_PAUSE, now);
         true
     }
 
-    pub(crate) fn answered(&mut self, result: Result<(), &str>, now: Time, actions: &mut VecDeque<Action>) {
-        let Some((at, _)) = self.asked.take() else { return };
+    pub(crate) fn handle_suback(&mut self, result: Result<(), &str>, now: Time, actions: &mut VecDeque<Action>) {
+        let Some((at, _)) = self.awaiting_suback.take() else { return };
         let one = &mut self.all[at];
-        one.note(result.is_ok(), actions);
+        one.set_recorded(result.is_ok(), actions);
         match result {
             Ok(()) => (one.state, one.refusals) = (State::Granted, 0),
             Err(why) => one.refuse(why, MAX_PAUSE, now),
@@ -125,34 +125,35 @@ impl Subscriptions {
     }
 
     /// The state of a wider subscription that makes this one unnecessary.
-    fn cover(&self, at: usize) -> Option<&State> {
+    fn covering_state(&self, at: usize) -> Option<&State> {
         let narrow = &self.all[at];
-        let is_plain = |one: &Subscription| one.filter == one.plain;
-        let is_wider =
-            |one: &&Subscription| one.filter != narrow.filter && is_plain(one) && covers(&one.plain, &narrow.plain);
+        let is_plain = |one: &Subscription| one.filter == one.plain_filter;
+        let is_wider = |one: &&Subscription| {
+            one.filter != narrow.filter && is_plain(one) && covers(&one.plain_filter, &narrow.plain_filter)
+        };
         let wider = self.all.iter().filter(is_wider).map(|one| &one.state);
         wider
-            .filter(|state| matches!(state, State::Wanted | State::Granted))
+            .filter(|state| matches!(state, State::Pending | State::Granted))
             .min_by_key(|state| **state != State::Granted)
     }
 
     /// Requests the next subscription. During a backlog, defers those that fetch retained messages of `both` lines.
     pub(crate) fn poll(&mut self, now: Time, has_backlog: bool, actions: &mut VecDeque<Action>) {
-        let Some(terms) = self.terms.filter(|_| self.asked.is_none()) else { return };
+        let Some(terms) = self.terms.filter(|_| self.awaiting_suback.is_none()) else { return };
         for at in 0..self.all.len() {
             if !self.all[at].is_due(now)
-                || has_backlog && self.all[at].is_both && !self.all[at].is_noted
-                || self.cover(at).is_some()
+                || has_backlog && self.all[at].is_two_way && !self.all[at].is_recorded
+                || self.covering_state(at).is_some()
             {
                 continue;
             }
             let one = &self.all[at];
-            let overlaps = self.all.iter().filter(|other| overlap(&other.plain, &one.plain)).count() > 1;
+            let overlaps = self.all.iter().filter(|other| overlap(&other.plain_filter, &one.plain_filter)).count() > 1;
             let identifier = if overlaps && terms.has_subscription_ids { at as u32 + 1 } else { 0 };
-            let retained = if one.is_noted { RetainHandling::IfNew } else { RetainHandling::Always };
+            let retained = if one.is_recorded { RetainHandling::IfNew } else { RetainHandling::Always };
             actions.push_back(Action::Subscribe { filter: one.filter.clone(), qos: one.qos, retained, identifier });
-            self.fetched_at = if one.is_noted { self.fetched_at } else { Some(now) };
-            self.asked = Some((at, now));
+            self.fetched_at = if one.is_recorded { self.fetched_at } else { Some(now) };
+            self.awaiting_suback = Some((at, now));
             return;
         }
     }
@@ -160,17 +161,17 @@ impl Subscriptions {
     /// Ends the subscriptions that a granted one covers. Call this after each change of a state.
     pub(crate) fn drop_covered(&mut self, actions: &mut VecDeque<Action>) {
         for at in 0..self.all.len() {
-            if self.all[at].state != State::Covered && self.cover(at) == Some(&State::Granted) {
+            if self.all[at].state != State::Covered && self.covering_state(at) == Some(&State::Granted) {
                 self.all[at].state = State::Covered;
-                self.all[at].note(false, actions);
+                self.all[at].set_recorded(false, actions);
                 actions.push_back(Action::Unsubscribe(self.all[at].filter.clone()));
             }
         }
     }
 
-    pub(crate) fn ask_again(&mut self, now: Time) {
+    pub(crate) fn retry_refused(&mut self, now: Time) {
         for one in &mut self.all {
-            if let State::Refused { again_at, .. } = &mut one.state {
+            if let State::Refused { retry_at: again_at, .. } = &mut one.state {
                 *again_at = now;
             }
         }
@@ -181,13 +182,14 @@ impl Subscriptions {
     }
 
     /// Whether a SUBSCRIBE is due, or waits for its SUBACK.
-    pub(crate) fn is_open(&self, now: Time) -> bool {
+    pub(crate) fn has_pending(&self, now: Time) -> bool {
         self.all.iter().any(|one| one.is_due(now))
     }
 
     pub(crate) fn deadline(&self, now: Time) -> Option<Time> {
-        let again =
-            |one: &Subscription| if let State::Refused { again_at, .. } = one.state { Some(again_at) } else { None };
+        let again = |one: &Subscription| {
+            if let State::Refused { retry_at: again_at, .. } = one.state { Some(again_at) } else { None }
+        };
         self.all.iter().filter_map(again).filter(|at| *at > now).min()
     }
 
@@ -199,7 +201,7 @@ impl Subscriptions {
             }
             _ => None,
         });
-        let wanted = || self.all.iter().find(|one| one.state == State::Wanted);
+        let wanted = || self.all.iter().find(|one| one.state == State::Pending);
         refused.or_else(|| wanted().map(|one| format!("it has not subscribed to `{}` yet", one.filter)))
     }
 }
@@ -207,14 +209,14 @@ impl Subscriptions {
 impl Subscription {
     fn is_due(&self, now: Time) -> bool {
         match &self.state {
-            State::Wanted => true,
-            State::Refused { again_at, .. } => now >= *again_at,
+            State::Pending => true,
+            State::Refused { retry_at: again_at, .. } => now >= *again_at,
             State::Granted | State::Covered => false,
         }
     }
 
-    fn note(&mut self, is_noted: bool, actions: &mut VecDeque<Action>) {
-        if std::mem::replace(&mut self.is_noted, is_noted) != is_noted {
+    fn set_recorded(&mut self, is_noted: bool, actions: &mut VecDeque<Action>) {
+        if std::mem::replace(&mut self.is_recorded, is_noted) != is_noted {
             let fingerprint = if is_noted { self.fingerprint } else { 0 };
             actions.push_back(Action::Note(Note { filter: self.filter.clone(), fingerprint }));
         }
@@ -223,6 +225,6 @@ impl Subscription {
     fn refuse(&mut self, why: &str, longest: u64, now: Time) {
         self.refusals += 1;
         let pause = (FIRST_PAUSE << self.refusals.min(10)).min(longest);
-        self.state = State::Refused { why: why.to_owned(), again_at: now.after_millis(pause) };
+        self.state = State::Refused { why: why.to_owned(), retry_at: now.after_millis(pause) };
     }
 }

@@ -10,27 +10,27 @@ pub(crate) const MAX_FLAPPING_PAUSE: u64 = 60_000;
 /// The longest `Retry-After` that is respected.
 pub(crate) const MAX_RETRY_AFTER: u64 = 3_600_000;
 /// A connection that lasts this long has not broken because of a message.
-pub(crate) const STABLE: u64 = 10_000;
+pub(crate) const STABLE_AFTER: u64 = 10_000;
 /// How long the bridge skips refused messages at full speed, in search of one that the target accepts.
-pub(crate) const SEARCH: u64 = 3000;
+pub(crate) const SEARCH_DURATION: u64 = 3000;
 /// Failures leave the bridge up for this long after the last accepted message. A rate limit causes such failures.
-pub(crate) const STALL: u64 = 10_000;
+pub(crate) const STALL_TIMEOUT: u64 = 10_000;
 /// The stall timeout for a topic with earlier rejections. One bad device must not make the bridge look broken.
-pub(crate) const STALL_OF_BAD_TOPIC: u64 = 60_000;
+pub(crate) const BAD_TOPIC_STALL_TIMEOUT: u64 = 60_000;
 /// A bridge that recovers sooner causes no alarm.
 pub(crate) const ALARM_DELAY: u64 = 5000;
 /// A bridge that fails again sooner keeps its alarm.
 pub(crate) const ALARM_HOLD: u64 = 3000;
 /// How long outgoing messages wait for the subscriptions, so that it is clear which of them closes a connection.
-pub(crate) const SUBSCRIBE_FIRST: u64 = 1000;
+pub(crate) const SUBSCRIBE_WAIT: u64 = 1000;
 /// How long the subscription of a `both` line waits for the outgoing backlog. It fetches retained messages, which would
 /// replace newer ones in the backlog.
-pub(crate) const BACKLOG_FIRST: u64 = 30_000;
+pub(crate) const BACKLOG_WAIT: u64 = 30_000;
 /// How long outgoing retained messages wait for the incoming backlog, so that the bridge sees which of them cross.
 /// Steady traffic looks like a backlog, and holds them up for all this time.
-pub(crate) const INCOMING_FIRST: u64 = 2000;
+pub(crate) const INCOMING_WAIT: u64 = 2000;
 /// How long after a subscription its retained messages may arrive.
-pub(crate) const FETCH: u64 = 300_000;
+pub(crate) const FETCH_WINDOW: u64 = 300_000;
 
 /// The pause after `failures` failures in a row. It begins at 100 ms, and doubles with every second failure.
 pub(crate) fn backoff(failures: u32) -> u64 {
@@ -39,4 +39,4 @@ pub(crate) fn backoff(failures: u32) -> u64 {
 }
 
 /// The number of failures from which [`backoff`] exceeds [`FIRST_PAUSE`].
-pub(crate) const SLOW: u32 = 7;
+pub(crate) const SLOW_AFTER_FAILURES: u32 = 7;

@@ -4,8 +4,8 @@ pub mod cluster {
     #[doc(hidden)]
     pub use crate::fuzz;
     pub use crate::{
-        Answer, AskError, Cluster, Contact, Departure, ForgetError, Inputs, JoinError, Link, Member, MemberState,
-        Members, Process, Remember, RetainedParts, RouteSum, StartError, claims, discovery, gossip, secret, try_bind,
-        versions,
+        AskError, Cluster, Contact, Departure, ForgetError, Inputs, JoinError, Link, Member, MemberState, Members,
+        Process, RequestHandler, RetainedParts, RouteSum, SaveAddresses, StartError, claims, discovery, gossip, secret,
+        try_bind, versions,
     };
 }

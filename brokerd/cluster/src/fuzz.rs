@@ -22,7 +22,7 @@ use crate::links::frames::{FrameReader, FrameWriter, MAX_CONTROL};
 use crate::messages::inbound;
 use crate::peering::{handshake, ticket_keys};
 use crate::routes::peer_index::PeerIndex;
-use crate::routes::remote::Remote;
+use crate::routes::remote::RemoteRoutes;
 
 /// The same value as a node's `mqtt.max_packet_size`.
 const MAX_PACKET_SIZE: u32 = 1 << 20;
@@ -32,13 +32,13 @@ const MAX_PACKET_SIZE: u32 = 1 << 20;
 /// # Panics
 /// If the resulting state is inconsistent, which is what the fuzzer looks for.
 pub fn peer_link(bytes: &[u8]) {
-    let read = pin!(read(bytes)).poll(&mut Context::from_waker(Waker::noop()));
+    let read = pin!(read_frames(bytes)).poll(&mut Context::from_waker(Waker::noop()));
     assert_eq!(read, Poll::Ready(()), "bytes that are there are not waited for");
 }
 
-async fn read(bytes: &[u8]) {
+async fn read_frames(bytes: &[u8]) {
     let mut reader = FrameReader::new(bytes);
-    reader.trust(MAX_CONTROL);
+    reader.set_limit(MAX_CONTROL);
     let mut routes = Routes::default();
     while let Ok(Some(frame)) = reader.next().await {
         let again = Frame::decode(frame.encode_to_vec().as_slice());
@@ -64,7 +64,7 @@ fn check_message(sent: &proto::peer::Message) {
 fn check_keys(told: &TicketKeys) {
     let (tickets, now) = (Tickets::default(), Instant::now());
     let own = tickets.list(now).len();
-    tickets.take(&"peer".into(), ticket_keys::read(told), now);
+    tickets.take(&"peer".into(), ticket_keys::decode(told), now);
     let taken = tickets.list(now).split_off(own);
     assert!(taken.len() <= told.keys.len().min(8), "{told:?}: {taken:?}");
 }
@@ -73,7 +73,7 @@ fn check_keys(told: &TicketKeys) {
 #[derive(Default)]
 struct Routes {
     index: Index,
-    remote: Remote,
+    remote: RemoteRoutes,
     filters: BTreeSet<String>,
     listed: BTreeSet<String>,
 }
@@ -81,7 +81,7 @@ struct Routes {
 impl Routes {
     /// For any input, the index has every filter, and nothing that the table does not count.
     fn apply(&mut self, rows: Rows) {
-        let index = PeerIndex { whole: &self.index, peer: PeerSlot(0) };
+        let index = PeerIndex { global: &self.index, peer: PeerSlot(0) };
         if self.remote.apply(rows.clone(), &index).is_err() {
             return;
         }
@@ -101,7 +101,7 @@ impl Routes {
         if self.remote.applied().is_some() {
             let (head, texts) = (self.remote.head(), RouteSum::of(&self.index.remote_texts(index.peer)));
             assert!(!self.remote.needs_snapshot(head, Instant::now(), &index));
-            let found = texts.and(self.remote.exact_in_index(&index));
+            let found = texts.plus(self.remote.exact_in_index(&index));
             assert_eq!(found, RouteSum { routes: self.remote.len() as u64, hash: head.hash });
             let lost = self.filters.iter().find(|filter| !self.index.holders(filter).1.contains(index.peer));
             assert_eq!(lost, None);
@@ -134,7 +134,7 @@ fn check_hello(hello: &Hello) {
         assert!(!address.ip().is_unspecified(), "nobody can be dialed at {address}");
     }
     for ours in versions::OLDEST..=versions::NEWEST {
-        if let Ok(agreed) = versions::agree(ours, hello.protocol, hello.oldest) {
+        if let Ok(agreed) = versions::negotiate(ours, hello.protocol, hello.oldest) {
             assert!((versions::OLDEST..=ours).contains(&agreed) && agreed <= hello.protocol, "{hello:?}: {agreed}");
             assert!(agreed >= hello.oldest, "{hello:?}: {agreed}");
         }
@@ -149,12 +149,12 @@ pub fn claims(bytes: &[u8]) {
     const SKEW: Duration = Duration::from_secs(60);
     for protocol in versions::OLDEST..=versions::NEWEST {
         let clock = Clock::new(0, SKEW);
-        let read = wire::read(bytes::Bytes::copy_from_slice(bytes), &clock, protocol);
+        let read = wire::decode_request(bytes::Bytes::copy_from_slice(bytes), &clock, protocol);
         assert!(clock.high_water() <= Clock::new(0, SKEW).now() + 61_000_000, "a clock far ahead was believed");
         let Ok(what) = read else { continue };
         assert!(Request::decode(bytes).is_ok_and(|request| request.what.as_ref() == Some(&what)));
         if let request::What::Entrust(entrusted) = what {
-            for will in entrusted.wills.into_iter().filter_map(|will| wire::from_will(will).ok()) {
+            for will in entrusted.wills.into_iter().filter_map(|will| wire::decode_will(will).ok()) {
                 assert!(mqtt::topic::valid_name(will.will.message.topic()), "{will:?}");
             }
         }

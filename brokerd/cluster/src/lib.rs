@@ -8,11 +8,11 @@ pub mod discovery;
 pub mod fuzz;
 pub mod gossip;
 mod links;
+mod log_limit;
 mod members;
 mod messages;
 mod monitor;
 mod peering;
-mod quiet;
 mod routes;
 pub mod secret;
 mod start;
@@ -23,7 +23,7 @@ pub mod versions;
 pub use compat::*;
 pub use members::roster::Members;
 pub use messages::replica::RetainedParts;
-pub use monitor::known_addresses::Remember;
+pub use monitor::known_addresses::SaveAddresses;
 pub use routes::sum::RouteSum;
 pub use start::{Cluster, Inputs, StartError, try_bind};
 
@@ -155,7 +155,7 @@ pub enum AskError {
 }
 
 /// Answers requests from the management APIs of other nodes. Requests and answers are bytes.
-pub trait Answer: Send + Sync {
+pub trait RequestHandler: Send + Sync {
     /// Never fails: the answer itself reports failures.
     fn answer(&self, question: bytes::Bytes) -> brokerd_base::registry::Boxed<'_, bytes::Bytes>;
 }

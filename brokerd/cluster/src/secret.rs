@@ -127,7 +127,7 @@ mod tests {
     }
 
     #[test]
-    fn a_ring_prints_the_ids_of_its_keys_and_never_the_keys() {
+    fn ring_prints_only_key_ids() {
         let ring = Ring::derive("a secret of sixteen", ["a secret of seventeen"], "one");
         let [current, accepted] = ["a secret of sixteen", "a secret of seventeen"].map(|s| Keys::derive(s, "one").id());
         assert_eq!(ring.to_string(), format!("{current},{accepted}"));

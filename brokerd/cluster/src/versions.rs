@@ -10,11 +10,11 @@ pub const NEWEST: u32 = 3;
 pub const OLDEST: u32 = 1;
 
 /// The first version with `Fetch`, `Take` and `Entrust`.
-pub(super) const MOVING: u32 = 2;
+pub(super) const SESSION_MOVES: u32 = 2;
 
 /// Chooses a version for this node, which supports up to `ours`, and a peer, which supports `oldest` to `theirs`. An
 /// `oldest` of 0 means that the peer did not send one.
-pub(super) fn agree(ours: u32, theirs: u32, oldest: u32) -> Result<u32, String> {
+pub(super) fn negotiate(ours: u32, theirs: u32, oldest: u32) -> Result<u32, String> {
     let oldest = if oldest == 0 { theirs } else { oldest };
     let agreed = ours.min(theirs);
     if agreed < OLDEST || agreed < oldest || oldest > theirs {
@@ -30,7 +30,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_configuration_offers_what_is_spoken() {
+    fn config_accepts_the_supported_versions() {
         let load = |set: &[&str]| {
             let set = set.iter().map(|one| (*one).to_owned()).chain(["node.data_dir=/nowhere".to_owned()]).collect();
             load(&Sources { set, node_name: Some("n".to_owned()), ..Sources::default() })
@@ -42,18 +42,18 @@ mod tests {
     }
 
     #[test]
-    fn two_nodes_use_the_newest_version_that_both_speak() {
-        assert_eq!(agree(2, 2, 1), Ok(2));
-        assert_eq!(agree(2, 1, 1), Ok(1));
-        assert_eq!(agree(1, 2, 1), Ok(1));
-        assert_eq!(agree(2, 3, 2), Ok(2), "a node of the next version");
-        assert_eq!(agree(2, 1, 0), Ok(1), "one that says no oldest");
+    fn newest_common_version_is_chosen() {
+        assert_eq!(negotiate(2, 2, 1), Ok(2));
+        assert_eq!(negotiate(2, 1, 1), Ok(1));
+        assert_eq!(negotiate(1, 2, 1), Ok(1));
+        assert_eq!(negotiate(2, 3, 2), Ok(2), "a node of the next version");
+        assert_eq!(negotiate(2, 1, 0), Ok(1), "one that says no oldest");
     }
 
     #[test]
     fn distant_versions_refuse_each_other() {
         for (ours, theirs, oldest) in [(2, 4, 3), (1, 3, 2), (2, 0, 0), (2, 7, 0), (2, 1, 9), (2, u32::MAX, u32::MAX)] {
-            let why = agree(ours, theirs, oldest);
+            let why = negotiate(ours, theirs, oldest);
             assert!(why.as_ref().is_err_and(|why| why.contains("peer protocol 1 to")), "{why:?}");
         }
     }

@@ -64,7 +64,7 @@ impl Authenticator {
     }
 
     /// The setting that enables this source.
-    const fn wants(self) -> &'static str {
+    const fn required_key(self) -> &'static str {
         match self {
             Self::File => "auth.password_file",
             Self::Identities | Self::Certificate => "auth.identities = true",
@@ -150,11 +150,11 @@ pub(super) fn check(r: &mut Reader, config: &mut Config) {
 
 fn check_list(r: &mut Reader, key: &str, list: &[Authenticator], auth: &Auth) {
     // A value of a wrong type, or an invalid file name, was already reported.
-    let is_told = |one: &Authenticator| r.is_set(one.wants());
+    let is_told = |one: &Authenticator| r.is_set(one.required_key());
     let missing = list.iter().find(|one| !one.is_configured(auth) && !is_told(one));
     let twice = list.iter().enumerate().find(|(at, one)| list[..*at].contains(one));
     if let Some(one) = missing {
-        r.refuse(key, format!("\"{}\" is not configured: set {}", one.name(), one.wants()));
+        r.refuse(key, format!("\"{}\" is not configured: set {}", one.name(), one.required_key()));
     } else if let Some((_, one)) = twice {
         r.refuse(key, format!("\"{}\" is listed twice", one.name()));
     }

@@ -6,7 +6,7 @@ use super::Auth;
 use super::backends::{self, AuthBackend, BackendKind, Role};
 use super::reader::Reader;
 
-const SOURCES: &str = "a list of file, identities, http, postgres, mysql and redis, as in [\"http\", \"file\"]";
+const SOURCES_HINT: &str = "a list of file, identities, http, postgres, mysql and redis, as in [\"http\", \"file\"]";
 const SECOND: Duration = Duration::from_secs(1);
 const DAY: Duration = Duration::from_secs(86_400);
 
@@ -96,12 +96,12 @@ pub(super) fn read(r: &mut Reader) -> Authz {
     let stale_for = r.duration("authz.stale_for", 3600 * SECOND, SECOND..=30 * DAY);
     let backend = |kind| {
         let backend = backends::read(r, kind, Role::Permissions, None);
-        backends::refuse_idle_keys(r, kind, Role::Permissions);
+        backends::refuse_unused_keys(r, kind, Role::Permissions);
         backend
     };
     Authz {
         backends: BackendKind::ALL.into_iter().filter_map(backend).collect(),
-        sources: r.list("authz.sources", SOURCES, |text| Authorizer::all().find(|one| one.name() == text)),
+        sources: r.list("authz.sources", SOURCES_HINT, |text| Authorizer::all().find(|one| one.name() == text)),
         no_match: r.text("authz.no_match", "auto, deny_external, deny or allow", no_match).unwrap_or(default.no_match),
         trust_login: r.boolean("authz.trust_login", default.trust_login),
         trust_username: r.boolean("authz.trust_username", default.trust_username),

@@ -75,9 +75,9 @@ pub(super) fn parse(text: &str) -> Result<Address, String> {
         }
         "http" => at(Target::Http { path: rooted() }, false, 80),
         "https" => at(Target::Http { path: rooted() }, true, 443),
-        "postgres" | "postgresql" => postgres(place, path),
-        "kafka" => at(kafka(path)?, false, 9092),
-        "kafkas" => at(kafka(path)?, true, 9093),
+        "postgres" | "postgresql" => parse_postgres(place, path),
+        "kafka" => at(parse_kafka(path)?, false, 9092),
+        "kafkas" => at(parse_kafka(path)?, true, 9093),
         _ => Err(unknown()),
     }
 }
@@ -87,7 +87,7 @@ pub(super) fn is_postgres(text: &str) -> bool {
 }
 
 /// Understands a small part of libpq's connection URIs.
-fn postgres(place: &str, path: &str) -> Result<Address, String> {
+fn parse_postgres(place: &str, path: &str) -> Result<Address, String> {
     let (path, query) = path.split_once('?').unwrap_or((path, ""));
     let database = path.strip_prefix('/').unwrap_or_default();
     if database.is_empty() || database.contains(['/', '%']) {
@@ -130,7 +130,7 @@ fn postgres(place: &str, path: &str) -> Result<Address, String> {
     Ok(Address { target, host, port, ..Address::default() })
 }
 
-fn kafka(path: &str) -> Result<Target, String> {
+fn parse_kafka(path: &str) -> Result<Target, String> {
     let (path, query) = path.split_once('?').unwrap_or((path, ""));
     let topic = path.strip_prefix('/').unwrap_or_default();
     let fits = |byte: u8| byte.is_ascii_alphanumeric() || b"._-".contains(&byte);
@@ -171,7 +171,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn address_says_where_and_how() {
+    fn valid_addresses_are_parsed() {
         let read = |text: &str| {
             let Address { target, has_tls, host, port, websocket, .. } = parse(text).unwrap();
             let target = match target {

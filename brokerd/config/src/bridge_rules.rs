@@ -31,7 +31,7 @@ pub(super) fn check(r: &mut Reader, config: &mut Config) {
     for (sending, fetching) in
         config.bridges.iter().flat_map(|one| config.bridges.iter().map(move |other| (one, other)))
     {
-        if let Some(filter) = returning(sending, fetching) {
+        if let Some(filter) = looping_filter(sending, fetching) {
             let why = format!(
                 "sends `{filter}` to the broker from which the bridge {} fetches it, so each message would go round: \
                  write one bridge with a `both` line",
@@ -43,7 +43,7 @@ pub(super) fn check(r: &mut Reader, config: &mut Config) {
 }
 
 /// Finds a filter whose messages would loop through two bridges to one broker. MQTT 3.1.1 cannot mark such messages.
-fn returning<'b>(sending: &'b Bridge, fetching: &Bridge) -> Option<&'b str> {
+fn looping_filter<'b>(sending: &'b Bridge, fetching: &Bridge) -> Option<&'b str> {
     let is_same = (&sending.addresses, &sending.username) == (&fetching.addresses, &fetching.username);
     if sending.name == fetching.name || !is_same || sending.is_v5 && fetching.is_v5 {
         return None;

@@ -14,21 +14,21 @@ use super::notation::is_name;
 use super::reader::Reader;
 use super::value::Value;
 
-const CLIENT_ID: &str = "a text of 1 to 23 bytes, or more if the other broker allows it";
-const USER: &str = "a text of at most 65535 bytes, without NUL";
+const CLIENT_ID_HINT: &str = "a text of 1 to 23 bytes, or more if the other broker allows it";
+const USER_HINT: &str = "a text of at most 65535 bytes, without NUL";
 const STATEMENT: &str = "an SQL statement with $1, which is a JSON array of messages";
-const TOPIC: &str =
+const TOPIC_HINT: &str =
     "a list of lines PATTERN [out|in|both [QOS [LOCAL-PREFIX REMOTE-PREFIX]]], as in [\"sensors/# out\"]";
 pub(super) const HEADERS: &str =
     "a list of lines NAME: VALUE, without Host, Connection, Content-Length and Transfer-Encoding";
 const SYSTEM_CA: &str = "/etc/ssl/certs/ca-certificates.crt";
 const MAX_ADDRESSES: usize = 16;
-const NAME: &str = "1 to 64 characters of A-Z a-z 0-9 . _ @ -";
+const NAME_HINT: &str = "1 to 64 characters of A-Z a-z 0-9 . _ @ -";
 /// Each bridge has two connections and its own buffers.
-const LIMIT: usize = 64;
+const MAX_BRIDGES: usize = 64;
 pub const DEFAULT_BRIDGE_QUEUE: usize = 256 << 20;
 const MAX_TOPICS: usize = 256;
-const TEMPLATE: &str = "a text with placeholders such as ${payload.celsius}";
+const TEMPLATE_HINT: &str = "a text with placeholders such as ${payload.celsius}";
 const METHODS: [&str; 5] = ["POST", "PUT", "PATCH", "GET", "DELETE"];
 /// The bridge whose queue has the events for rules. No section can have this name.
 pub const EVENT_BRIDGE: &str = "$events";
@@ -129,7 +129,7 @@ impl Bridge {
     /// The internal bridge that carries client events to rules.
     #[must_use]
     pub fn of_events(has_presence: bool) -> Self {
-        let defaults = bridge(&mut Reader::new(<_>::default(), Vec::new()), EVENT_BRIDGE.to_owned());
+        let defaults = read_bridge(&mut Reader::new(<_>::default(), Vec::new()), EVENT_BRIDGE.to_owned());
         let line = BridgeTopic::parse(&format!("{}#", if has_presence { "$presence/" } else { HIDDEN_EVENTS }));
         let addresses = vec![Address { target: Target::Rules, ..Address::default() }];
         Self { target: Target::Rules, addresses, topics: line.into_iter().collect(), ..defaults }
@@ -168,17 +168,17 @@ impl Bridge {
 
 pub(super) fn read(r: &mut Reader) -> Vec<Bridge> {
     r.section("bridges");
-    if let Some(key) = r.values_of("bridges").into_iter().next() {
+    if let Some(key) = r.direct_keys("bridges").into_iter().next() {
         let why = "a bridge needs a name: write [bridges.NAME], or bridges.NAME.address".to_owned();
-        r.refuse_part(&key, |key| key.matches('.').count() == 1 && key.starts_with("bridges."), why);
+        r.refuse_subtree(&key, |key| key.matches('.').count() == 1 && key.starts_with("bridges."), why);
     }
     let names = r.names("bridges");
-    if let Some(name) = names.iter().nth(LIMIT) {
-        let why = format!("is one of {} bridges; at most {LIMIT} are allowed", names.len());
-        r.refuse_part(&format!("bridges.{name}"), |key| key.starts_with("bridges."), why);
+    if let Some(name) = names.iter().nth(MAX_BRIDGES) {
+        let why = format!("is one of {} bridges; at most {MAX_BRIDGES} are allowed", names.len());
+        r.refuse_subtree(&format!("bridges.{name}"), |key| key.starts_with("bridges."), why);
         return Vec::new();
     }
-    let bridges: Vec<Bridge> = names.into_iter().map(|name| bridge(r, name)).collect();
+    let bridges: Vec<Bridge> = names.into_iter().map(|name| read_bridge(r, name)).collect();
     for (at, one) in bridges.iter().enumerate() {
         if let Some(other) = bridges[..at].iter().find(|other| share_a_session(one, other)) {
             let why = format!(
@@ -196,14 +196,14 @@ fn share_a_session(one: &Bridge, other: &Bridge) -> bool {
     has_same_broker && !one.client_id.is_empty() && one.client_id == other.client_id
 }
 
-fn bridge(r: &mut Reader, name: String) -> Bridge {
+fn read_bridge(r: &mut Reader, name: String) -> Bridge {
     let section = format!("bridges.{name}");
     r.section(&section);
     if !is_name(&name) {
-        r.refuse(&section, format!("invalid bridge name: expected {NAME}"));
+        r.refuse(&section, format!("invalid bridge name: expected {NAME_HINT}"));
     }
     let key = |key: &str| format!("{section}.{key}");
-    let mut addresses = addresses(r, &key("address"));
+    let mut addresses = read_addresses(r, &key("address"));
     add_statement(r, &key("statement"), &mut addresses);
     let [user, password_file] = login_keys(r, &section);
     let Address { target, has_tls, host, port, .. } = addresses[0].clone();
@@ -220,11 +220,11 @@ fn bridge(r: &mut Reader, name: String) -> Bridge {
     let topic_name = |it: &str| mqtt::topic::valid_name(it).then(|| it.to_owned());
     let seconds = Duration::from_secs;
     let headers = r.list(&key("headers"), HEADERS, header);
-    let (sink, method) = (sink(r, &section, &addresses[0], &headers), |it: &str| {
+    let (sink, method) = (read_sink(r, &section, &addresses[0], &headers), |it: &str| {
         METHODS.into_iter().find(|known| known.eq_ignore_ascii_case(it))
     });
     Bridge {
-        topics: topics(r, &key("topic"), target == Target::Mqtt && addresses[0].is_valid()),
+        topics: read_topics(r, &key("topic"), target == Target::Mqtt && addresses[0].is_valid()),
         sink,
         method: r.text(&key("method"), "POST, PUT, PATCH, GET or DELETE", method).unwrap_or(METHODS[0]),
         requests: r.integer(&key("requests"), 8, 1..=64),
@@ -233,16 +233,16 @@ fn bridge(r: &mut Reader, name: String) -> Bridge {
         port,
         has_tls,
         is_v5,
-        client_id: r.text(&key("remote_clientid"), CLIENT_ID, id).unwrap_or_default(),
-        username: r.text(&user, USER, text),
+        client_id: r.text(&key("remote_clientid"), CLIENT_ID_HINT, id).unwrap_or_default(),
+        username: r.text(&user, USER_HINT, text),
         password_file: r.path(&password_file),
         tls_ca: r.path(&key("tls_ca")).unwrap_or_else(|| SYSTEM_CA.into()),
-        tls_own: own_certificate(r, &section),
-        queue_bytes: r.size(&key("queue_bytes"), DEFAULT_BRIDGE_QUEUE, client_queues::BYTES),
-        refuses: r.text(&key("when_full"), client_queues::WHEN_FULL, client_queues::refuses).unwrap_or(false),
+        tls_own: client_certificate(r, &section),
+        queue_bytes: r.size(&key("queue_bytes"), DEFAULT_BRIDGE_QUEUE, client_queues::SIZE_RANGE),
+        refuses: r.text(&key("when_full"), client_queues::WHEN_FULL, client_queues::parse_when_full).unwrap_or(false),
         rejected_bytes: r.size(&key("rejected_bytes"), 64 << 20, 64 << 10..=128 << 20),
         addresses,
-        proxy: r.text(&key("proxy"), "http://HOST:PORT", proxy),
+        proxy: r.text(&key("proxy"), "http://HOST:PORT", parse_proxy),
         timeout: r.duration(&key("timeout"), seconds(30), seconds(1)..=seconds(3600)),
         tls_server_name: r.text(&key("tls_server_name"), "a host name or an IP address", server_name),
         tls_alpn: r.list(&key("tls_alpn"), "a list of protocol names", protocol_name),
@@ -262,7 +262,7 @@ fn bridge(r: &mut Reader, name: String) -> Bridge {
 
 /// The user and password keys in use. Each has two names: mosquitto's, and that of the database sections.
 pub(super) fn login_keys(r: &mut Reader, section: &str) -> [String; 2] {
-    [("user", "remote_username", USER), ("password_file", "remote_password_file", "a path")].map(
+    [("user", "remote_username", USER_HINT), ("password_file", "remote_password_file", "a path")].map(
         |(one, other, allowed)| {
             let [one, other] = [one, other].map(|name| format!("{section}.{name}"));
             let (used, unused) = if r.is_set(&one) { (one, other) } else { (other, one) };
@@ -274,15 +274,15 @@ pub(super) fn login_keys(r: &mut Reader, section: &str) -> [String; 2] {
     )
 }
 
-fn sink(r: &mut Reader, section: &str, address: &Address, headers: &[(String, String)]) -> Sink {
+fn read_sink(r: &mut Reader, section: &str, address: &Address, headers: &[(String, String)]) -> Sink {
     let kind = match address.target {
         Target::Http { .. } => SinkKind::Http,
         Target::Postgres { .. } => SinkKind::Postgres,
         Target::Kafka { .. } => SinkKind::Kafka,
         Target::Mqtt | Target::Rules => SinkKind::Mqtt,
     };
-    let [body, path, key] =
-        ["body", "path", "key"].map(|name| r.text(&format!("{section}.{name}"), TEMPLATE, |it| Some(it.to_owned())));
+    let [body, path, key] = ["body", "path", "key"]
+        .map(|name| r.text(&format!("{section}.{name}"), TEMPLATE_HINT, |it| Some(it.to_owned())));
     let text = ShapeText {
         body: body.as_deref(),
         path: path.as_deref(),
@@ -300,7 +300,7 @@ fn sink(r: &mut Reader, section: &str, address: &Address, headers: &[(String, St
 }
 
 /// Returns at least one address.
-fn addresses(r: &mut Reader, key: &str) -> Vec<Address> {
+fn read_addresses(r: &mut Reader, key: &str) -> Vec<Address> {
     let texts = r.read(key, ADDRESS, |entry| match &entry.value {
         Value::List(items) if (1..=MAX_ADDRESSES).contains(&items.len()) => {
             items.iter().map(|item| if let Value::Text(text) = item { Some(text.clone()) } else { None }).collect()
@@ -370,15 +370,15 @@ pub fn read_headers(path: &std::path::Path) -> Result<Vec<(String, String)>, Str
     files::lines(&text).map(|(number, line)| header(line).ok_or_else(|| wrong(number))).collect()
 }
 
-fn proxy(text: &str) -> Option<(String, u16)> {
+fn parse_proxy(text: &str) -> Option<(String, u16)> {
     bridge_address::host_and_port(text.strip_prefix("http://")?.trim_end_matches('/'), 80)
 }
 
 /// Reports each invalid line with its position and the reason.
-fn topics(r: &mut Reader, key: &str, is_needed: bool) -> Vec<BridgeTopic> {
-    let lines = r.list(key, TOPIC, |line| Some(line.to_owned()));
+fn read_topics(r: &mut Reader, key: &str, is_needed: bool) -> Vec<BridgeTopic> {
+    let lines = r.list(key, TOPIC_HINT, |line| Some(line.to_owned()));
     if is_needed && !r.is_set(key) {
-        r.refuse(key, format!("is missing: expected {TOPIC}"));
+        r.refuse(key, format!("is missing: expected {TOPIC_HINT}"));
     }
     if lines.len() > MAX_TOPICS {
         r.refuse(key, format!("has {} lines; at most {MAX_TOPICS} are allowed", lines.len()));
@@ -393,7 +393,7 @@ fn topics(r: &mut Reader, key: &str, is_needed: bool) -> Vec<BridgeTopic> {
     topics
 }
 
-fn own_certificate(r: &mut Reader, section: &str) -> Option<(PathBuf, PathBuf)> {
+fn client_certificate(r: &mut Reader, section: &str) -> Option<(PathBuf, PathBuf)> {
     let [certificate, key] = ["tls_certificate", "tls_key"].map(|name| format!("{section}.{name}"));
     match (r.path(&certificate), r.path(&key)) {
         (Some(certificate), Some(key)) => Some((certificate, key)),
@@ -410,7 +410,7 @@ fn own_certificate(r: &mut Reader, section: &str) -> Option<(PathBuf, PathBuf)> 
 }
 
 /// Returns the hint for a key of mosquitto's `connection` section.
-pub(super) fn translate(word: &str) -> Option<&'static str> {
+pub(super) fn mosquitto_hint(word: &str) -> Option<&'static str> {
     Some(match word {
         "addresses" | "connection" => "this key is called address, as in address = \"mqtts://HOST\"",
         "topics" => "this key is called topic",

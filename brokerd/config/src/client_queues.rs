@@ -5,9 +5,9 @@ use super::reader::Reader;
 use super::rows::Row;
 
 /// A session stores the index of its limits in one byte, and bridges need some of these indexes.
-const LIMIT: usize = 128;
+const MAX_QUEUES: usize = 128;
 pub(super) const WHEN_FULL: &str = "drop_oldest or refuse";
-pub(super) const BYTES: std::ops::RangeInclusive<usize> = 64 << 10..=1 << 40;
+pub(super) const SIZE_RANGE: std::ops::RangeInclusive<usize> = 64 << 10..=1 << 40;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ClientQueue {
@@ -19,9 +19,9 @@ pub struct ClientQueue {
 
 pub(super) fn read(r: &mut Reader) -> Vec<ClientQueue> {
     let allowed = "a list of at most 128 tables of clientid, queue_bytes and when_full";
-    let queues = r.tables("queue", allowed, queue);
-    if queues.len() > LIMIT {
-        r.refuse("queue", format!("has {} tables; at most {LIMIT} are allowed", queues.len()));
+    let queues = r.tables("queue", allowed, parse_queue);
+    if queues.len() > MAX_QUEUES {
+        r.refuse("queue", format!("has {} tables; at most {MAX_QUEUES} are allowed", queues.len()));
     }
     let is_repeated = |at: usize| queues[..at].iter().any(|other| other.client_id == queues[at].client_id);
     if let Some(at) = (0..queues.len()).find(|at| is_repeated(*at)) {
@@ -31,18 +31,19 @@ pub(super) fn read(r: &mut Reader) -> Vec<ClientQueue> {
     queues
 }
 
-fn queue(row: &mut Row<'_>) -> Result<ClientQueue, String> {
-    let client_id = row.needed("clientid")?;
+fn parse_queue(row: &mut Row<'_>) -> Result<ClientQueue, String> {
+    let client_id = row.required("clientid")?;
     if let Some(name) = client_id.strip_prefix("$bridge/") {
         return Err(format!("clientid = \"{client_id}\" is a bridge: set bridges.{name}.when_full instead"));
     }
-    let queue_bytes = row.size("queue_bytes", DEFAULT_BRIDGE_QUEUE, &BYTES)?;
+    let queue_bytes = row.size("queue_bytes", DEFAULT_BRIDGE_QUEUE, &SIZE_RANGE)?;
     let when_full = row.text("when_full")?.unwrap_or("drop_oldest");
-    let refuses = refuses(when_full).ok_or_else(|| format!("when_full = \"{when_full}\": expected {WHEN_FULL}"))?;
+    let refuses =
+        parse_when_full(when_full).ok_or_else(|| format!("when_full = \"{when_full}\": expected {WHEN_FULL}"))?;
     Ok(ClientQueue { client_id: client_id.to_owned(), queue_bytes, refuses })
 }
 
-pub(super) fn refuses(when_full: &str) -> Option<bool> {
+pub(super) fn parse_when_full(when_full: &str) -> Option<bool> {
     match when_full {
         "drop_oldest" => Some(false),
         "refuse" => Some(true),

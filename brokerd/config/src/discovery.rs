@@ -4,14 +4,14 @@ use std::net::{IpAddr, SocketAddr};
 use std::path::PathBuf;
 use std::time::Duration;
 
-use super::notation::{address, is_path};
+use super::notation::{is_path, parse_address};
 use super::reader::Reader;
 
 /// Where Kubernetes puts the credentials for its API.
 const SERVICE_ACCOUNT: &str = "/var/run/secrets/kubernetes.io/serviceaccount";
-const NAME: &str = "a name of DNS: 1 to 253 characters of A-Z a-z 0-9 . _ -";
-const URL: &str = "http:// or https:// and a host, with a port if it is not 80 or 443";
-const PATH: &str = "a path";
+const DNS_NAME: &str = "a name of DNS: 1 to 253 characters of A-Z a-z 0-9 . _ -";
+const URL_HINT: &str = "http:// or https:// and a host, with a port if it is not 80 or 443";
+const PATH_HINT: &str = "a path";
 /// An etcd cluster usually has three or five endpoints.
 const MAX_ENDPOINTS: usize = 16;
 
@@ -86,7 +86,7 @@ pub(super) fn read(r: &mut Reader) -> Discovery {
     let kinds = "static, dns, etcd or kubernetes";
     let kind = |text: &str| ["static", "dns", "etcd", "kubernetes"].into_iter().find(|known| *known == text);
     let kind = r.text("cluster.discovery", kinds, kind).unwrap_or("static");
-    let (dns, etcd, kubernetes) = (dns(r), etcd(r), kubernetes(r));
+    let (dns, etcd, kubernetes) = (read_dns(r), read_etcd(r), read_kubernetes(r));
     match kind {
         "dns" => Discovery::Dns(dns),
         "etcd" => Discovery::Etcd(etcd),
@@ -95,12 +95,13 @@ pub(super) fn read(r: &mut Reader) -> Discovery {
     }
 }
 
-fn period(r: &mut Reader, key: &str) -> Duration {
+fn read_period(r: &mut Reader, key: &str) -> Duration {
     r.duration(key, Duration::from_secs(10), Duration::from_millis(100)..=Duration::from_secs(3600))
 }
 
-fn dns(r: &mut Reader) -> Dns {
-    let name = r.text("cluster.dns.name", NAME, |text| is_dns_name(text).then(|| text.to_owned())).unwrap_or_default();
+fn read_dns(r: &mut Reader) -> Dns {
+    let name =
+        r.text("cluster.dns.name", DNS_NAME, |text| is_dns_name(text).then(|| text.to_owned())).unwrap_or_default();
     let record = |text: &str| match text {
         "a" => Some(Some(DnsRecord::A)),
         "srv" => Some(Some(DnsRecord::Srv)),
@@ -113,12 +114,12 @@ fn dns(r: &mut Reader) -> Dns {
         record: record.unwrap_or(if name.starts_with('_') { DnsRecord::Srv } else { DnsRecord::A }),
         name,
         port: r.integer("cluster.dns.port", 7946, 1..=u16::MAX),
-        period: period(r, "cluster.dns.period"),
-        server: r.text("cluster.dns.server", server, |text| address(text).filter(|it| it.port() != 0)),
+        period: read_period(r, "cluster.dns.period"),
+        server: r.text("cluster.dns.server", server, |text| parse_address(text).filter(|it| it.port() != 0)),
     }
 }
 
-fn etcd(r: &mut Reader) -> Etcd {
+fn read_etcd(r: &mut Reader) -> Etcd {
     let endpoints = "a list of URLs, as in [\"https://10.0.0.1:2379\"]";
     let prefix = "1 to 128 printable ASCII characters, without a space and without / at the end";
     let fits = |text: &str| {
@@ -126,7 +127,7 @@ fn etcd(r: &mut Reader) -> Etcd {
     };
     let user = |text: &str| (!text.is_empty() && text.len() <= 256).then(|| text.to_owned());
     let login = r.text("cluster.etcd.user", "a text of 1 to 256 bytes", user);
-    let password = path(r, "cluster.etcd.password_file");
+    let password = read_path(r, "cluster.etcd.password_file");
     Etcd {
         endpoints: r.list("cluster.etcd.endpoints", endpoints, |text| is_url(text).then(|| text.to_owned())),
         prefix: r
@@ -139,34 +140,34 @@ fn etcd(r: &mut Reader) -> Etcd {
             Duration::from_secs(2)..=Duration::from_secs(3600),
         ),
         login: login.zip(password),
-        ca_file: path(r, "cluster.etcd.ca_file"),
-        own: path(r, "cluster.etcd.certificate_file").zip(path(r, "cluster.etcd.key_file")),
+        ca_file: read_path(r, "cluster.etcd.ca_file"),
+        own: read_path(r, "cluster.etcd.certificate_file").zip(read_path(r, "cluster.etcd.key_file")),
     }
 }
 
-fn kubernetes(r: &mut Reader) -> Kubernetes {
+fn read_kubernetes(r: &mut Reader) -> Kubernetes {
     let named = |text: &str| is_dns_name(text).then(|| text.to_owned());
     Kubernetes {
-        namespace: r.text("cluster.kubernetes.namespace", NAME, named),
-        service: r.text("cluster.kubernetes.service", NAME, named).unwrap_or_default(),
-        port_name: r.text("cluster.kubernetes.port_name", NAME, named).unwrap_or_else(|| "gossip".into()),
-        statefulset: r.text("cluster.kubernetes.statefulset", NAME, named),
+        namespace: r.text("cluster.kubernetes.namespace", DNS_NAME, named),
+        service: r.text("cluster.kubernetes.service", DNS_NAME, named).unwrap_or_default(),
+        port_name: r.text("cluster.kubernetes.port_name", DNS_NAME, named).unwrap_or_else(|| "gossip".into()),
+        statefulset: r.text("cluster.kubernetes.statefulset", DNS_NAME, named),
         api: r
-            .text("cluster.kubernetes.api", URL, |text| is_url(text).then(|| text.to_owned()))
+            .text("cluster.kubernetes.api", URL_HINT, |text| is_url(text).then(|| text.to_owned()))
             .unwrap_or_else(|| "https://kubernetes.default.svc".into()),
-        token_file: path(r, "cluster.kubernetes.token_file").unwrap_or_else(|| account("token")),
-        ca_file: path(r, "cluster.kubernetes.ca_file").unwrap_or_else(|| account("ca.crt")),
-        namespace_file: account("namespace"),
-        period: period(r, "cluster.kubernetes.period"),
+        token_file: read_path(r, "cluster.kubernetes.token_file").unwrap_or_else(|| account_file("token")),
+        ca_file: read_path(r, "cluster.kubernetes.ca_file").unwrap_or_else(|| account_file("ca.crt")),
+        namespace_file: account_file("namespace"),
+        period: read_period(r, "cluster.kubernetes.period"),
     }
 }
 
-fn account(file: &str) -> PathBuf {
+fn account_file(file: &str) -> PathBuf {
     PathBuf::from(SERVICE_ACCOUNT).join(file)
 }
 
-fn path(r: &mut Reader, key: &str) -> Option<PathBuf> {
-    r.text(key, PATH, |text| is_path(text).then(|| text.into()))
+fn read_path(r: &mut Reader, key: &str) -> Option<PathBuf> {
+    r.text(key, PATH_HINT, |text| is_path(text).then(|| text.into()))
 }
 
 pub(super) fn check(r: &mut Reader, discovery: &Discovery) {
@@ -184,7 +185,7 @@ pub(super) fn check(r: &mut Reader, discovery: &Discovery) {
         }
         Discovery::Kubernetes(kubernetes) => {
             needs(r, "cluster.kubernetes.service", kubernetes.service.is_empty());
-            if is_open(&kubernetes.api) {
+            if is_cleartext(&kubernetes.api) {
                 r.refuse("cluster.kubernetes.api", "would send the token unencrypted: use https");
             }
         }
@@ -203,7 +204,7 @@ fn check_etcd(r: &mut Reader, etcd: &Etcd) {
     if etcd.endpoints.len() > MAX_ENDPOINTS {
         r.refuse(endpoints, format!("has {} URLs; at most {MAX_ENDPOINTS} are allowed", etcd.endpoints.len()));
     }
-    if etcd.login.is_some() && etcd.endpoints.iter().any(|url| is_open(url)) {
+    if etcd.login.is_some() && etcd.endpoints.iter().any(|url| is_cleartext(url)) {
         r.refuse(endpoints, "would send the password unencrypted: use https");
     }
     if let Some(Err(error)) = etcd.ca_file.as_deref().map(std::fs::metadata) {
@@ -229,7 +230,7 @@ pub(super) fn is_url(text: &str) -> bool {
 }
 
 /// Whether the URL sends plain text over a network.
-pub(super) fn is_open(url: &str) -> bool {
+pub(super) fn is_cleartext(url: &str) -> bool {
     let Some(authority) = url.strip_prefix("http://") else { return false };
     let host = authority.rsplit_once(':').map_or(authority, |(host, _)| host).trim_matches(['[', ']']);
     host != "localhost" && !host.parse::<IpAddr>().is_ok_and(|it| it.is_loopback())

@@ -13,7 +13,7 @@ pub enum Effect {
 pub(super) const SECRETS: &[&str] = &["cluster.secret", "cluster.secret_file", "cluster.accept_secrets"];
 
 /// Keys and whole sections. List a key here only if `broker/reload.rs` passes its new value to all its users.
-const LIVE: &[&str] = &[
+const LIVE_KEYS: &[&str] = &[
     "listeners",
     "auth.password_file",
     "auth.acl_file",
@@ -68,7 +68,7 @@ const LIVE: &[&str] = &[
     "log.format",
 ];
 
-const RESTART: &[&str] = &[
+const RESTART_KEYS: &[&str] = &[
     "node",
     "auth.identities",
     "auth.hash_threads",
@@ -105,10 +105,10 @@ const RESTART: &[&str] = &[
 ];
 
 /// `None` if the table lacks the key.
-pub(super) fn of(key: &str) -> Option<Effect> {
+pub(super) fn for_key(key: &str) -> Option<Effect> {
     let covers = |name: &&str| key.strip_prefix(name).is_some_and(|rest| rest.is_empty() || rest.starts_with('.'));
-    if LIVE.iter().chain(SECRETS).any(covers) {
+    if LIVE_KEYS.iter().chain(SECRETS).any(covers) {
         return Some(Effect::Live);
     }
-    RESTART.iter().any(covers).then_some(Effect::Restart)
+    RESTART_KEYS.iter().any(covers).then_some(Effect::Restart)
 }

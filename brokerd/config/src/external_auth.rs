@@ -4,17 +4,17 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use super::backends::{self, AuthBackend, BackendKind, Role};
-use super::discovery::{is_open, is_url};
+use super::discovery::{is_cleartext, is_url};
 use super::notation::is_path;
 use super::reader::Reader;
 use super::{Auth, Config};
 
-const KEYS: &str = "a path, or an https URL, as in https://id.example.org/jwks";
-pub(super) const URL: &str = "an http or https URL, as in https://users.example.org/mqtt";
-const TEXT: &str = "a text of 1 to 1024 bytes";
+const KEYS_HINT: &str = "a path, or an https URL, as in https://id.example.org/jwks";
+pub(super) const URL_HINT: &str = "an http or https URL, as in https://users.example.org/mqtt";
+const TEXT_HINT: &str = "a text of 1 to 1024 bytes";
 const ON_DOWN: &str = "refuse, cached or next";
-const HASH: &str = "auto, plain, DIGEST, DIGEST:prefix, DIGEST:suffix or pbkdf2:DIGEST:ROUNDS";
-pub(super) const AUTHORITIES: &str = "/etc/ssl/certs/ca-certificates.crt";
+const HASH_HINT: &str = "auto, plain, DIGEST, DIGEST:prefix, DIGEST:suffix or pbkdf2:DIGEST:ROUNDS";
+pub(super) const SYSTEM_CA: &str = "/etc/ssl/certs/ca-certificates.crt";
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Url {
@@ -33,8 +33,8 @@ impl Url {
         (is_url(base) && is_plain).then(|| Self { base: base.to_owned(), path })
     }
 
-    pub(super) fn is_open(&self) -> bool {
-        is_open(&self.base)
+    pub(super) fn is_cleartext(&self) -> bool {
+        is_cleartext(&self.base)
     }
 }
 
@@ -48,7 +48,7 @@ impl Keys {
     /// Refuses keys over plain HTTP: an attacker who replaces them can forge any token.
     fn parse(text: &str) -> Option<Self> {
         if text.contains("://") {
-            return Url::parse(text).filter(|url| !url.is_open()).map(Self::Url);
+            return Url::parse(text).filter(|url| !url.is_cleartext()).map(Self::Url);
         }
         is_path(text).then(|| Self::File(text.into()))
     }
@@ -152,35 +152,35 @@ pub enum OnDown {
     Next,
 }
 
-fn text(r: &mut Reader, key: &str) -> Option<String> {
+fn read_text(r: &mut Reader, key: &str) -> Option<String> {
     let fits = |text: &str| (1..=1024).contains(&text.len()) && !text.contains(char::is_control);
-    r.text(key, TEXT, |text| fits(text).then(|| text.to_owned()))
+    r.text(key, TEXT_HINT, |text| fits(text).then(|| text.to_owned()))
 }
 
 /// Reads all keys, so that they are known, but returns `None` if the source is not configured.
-pub(super) fn jwt(r: &mut Reader) -> Option<Jwt> {
+pub(super) fn read_jwt(r: &mut Reader) -> Option<Jwt> {
     r.section("auth.jwt");
     let jwt = Jwt {
-        keys: r.text("auth.jwt.keys", KEYS, Keys::parse),
+        keys: r.text("auth.jwt.keys", KEYS_HINT, Keys::parse),
         secret_file: r.path("auth.jwt.secret_file"),
-        issuer: text(r, "auth.jwt.issuer").unwrap_or_default(),
-        audience: text(r, "auth.jwt.audience").unwrap_or_default(),
-        username: text(r, "auth.jwt.username").unwrap_or_else(|| "sub".into()),
-        groups: text(r, "auth.jwt.groups"),
-        acl: text(r, "auth.jwt.acl").unwrap_or_else(|| "acl".into()),
-        tls_ca: r.path("auth.jwt.tls_ca").unwrap_or_else(|| AUTHORITIES.into()),
+        issuer: read_text(r, "auth.jwt.issuer").unwrap_or_default(),
+        audience: read_text(r, "auth.jwt.audience").unwrap_or_default(),
+        username: read_text(r, "auth.jwt.username").unwrap_or_else(|| "sub".into()),
+        groups: read_text(r, "auth.jwt.groups"),
+        acl: read_text(r, "auth.jwt.acl").unwrap_or_else(|| "acl".into()),
+        tls_ca: r.path("auth.jwt.tls_ca").unwrap_or_else(|| SYSTEM_CA.into()),
     };
     (jwt.keys.is_some() || jwt.secret_file.is_some()).then_some(jwt)
 }
 
 /// In the order of [`BackendKind::ALL`].
-pub(super) fn logins(r: &mut Reader, hash_queue: usize) -> [Option<AuthLogin>; 4] {
+pub(super) fn read_logins(r: &mut Reader, hash_queue: usize) -> [Option<AuthLogin>; 4] {
     // Configurations of version 0.2 limit the requests to the service with this key.
     let queue = r.is_set("auth.hash_queue").then_some(hash_queue);
-    BackendKind::ALL.map(|kind| login(r, kind, queue.filter(|_| kind == BackendKind::Http)))
+    BackendKind::ALL.map(|kind| read_login(r, kind, queue.filter(|_| kind == BackendKind::Http)))
 }
 
-fn login(r: &mut Reader, kind: BackendKind, queue: Option<usize>) -> Option<AuthLogin> {
+fn read_login(r: &mut Reader, kind: BackendKind, queue: Option<usize>) -> Option<AuthLogin> {
     let on_down = |text: &str| match text {
         "refuse" => Some(OnDown::Refuse),
         "cached" => Some(OnDown::Cached),
@@ -193,9 +193,9 @@ fn login(r: &mut Reader, kind: BackendKind, queue: Option<usize>) -> Option<Auth
     let on_down = r.text(&key("on_down"), ON_DOWN, on_down).unwrap_or(OnDown::Refuse);
     let cache_for = r.duration(&key("cache_for"), 3600 * second, second..=30 * day);
     let refused_for = r.duration(&key("refused_for"), 10 * second, Duration::ZERO..=300 * second);
-    let hash = (kind != BackendKind::Http).then(|| r.text(&key("password_hash"), HASH, PasswordHash::parse));
+    let hash = (kind != BackendKind::Http).then(|| r.text(&key("password_hash"), HASH_HINT, PasswordHash::parse));
     let ignore_4xx = kind == BackendKind::Http && r.boolean(&key("ignore_4xx"), false);
-    backends::refuse_idle_keys(r, kind, Role::Login);
+    backends::refuse_unused_keys(r, kind, Role::Login);
     let backend = backend?;
     if on_down != OnDown::Cached && r.is_set(&key("cache_for")) {
         r.refuse(&key("cache_for"), format!("has no effect without {} = \"cached\"", key("on_down")));
@@ -218,7 +218,7 @@ pub(super) fn check(r: &mut Reader, config: &Config) {
             }
             (Some(_), false) if is_needed => r.refuse(
                 &key,
-                format!("is missing, so tokens issued for other services would be valid here: expected {TEXT}"),
+                format!("is missing, so tokens issued for other services would be valid here: expected {TEXT_HINT}"),
             ),
             _ => {}
         }

@@ -4,13 +4,13 @@ use std::path::PathBuf;
 
 use super::listen::Listen;
 use super::notation::is_name;
-use super::own_tls::{self, OwnTls};
 use super::reader::Reader;
+use super::server_tls::{self, OwnTls};
 
 const ADDRESS: &str = "an IP address (or localhost) and a port, as in 127.0.0.1:18083; port 0 lets the kernel choose";
-const ROLES: &str = "a list of NAME:ROLE with the roles administrator, security, operator, viewer and publisher, as in \
+const ROLES_HINT: &str = "a list of NAME:ROLE with the roles administrator, security, operator, viewer and publisher, as in \
                      [\"bob:viewer\"]";
-const HOSTS: &str = "a list of host names, as in [\"broker.example.org\"]";
+const HOSTS_HINT: &str = "a list of host names, as in [\"broker.example.org\"]";
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Http {
@@ -39,11 +39,11 @@ pub(super) fn read(r: &mut Reader) -> Http {
     Http {
         listen: r.text("http.listen", ADDRESS, Listen::parse),
         behind_proxy: r.boolean("http.behind_proxy", false),
-        tls: own_tls::read(r, "http"),
+        tls: server_tls::read(r, "http"),
         api_key_file: r.path("http.api_key_file"),
         people_file: r.path("http.users_file"),
-        roles: r.list("http.roles", ROLES, role),
-        hosts: r.list("http.hosts", HOSTS, host),
+        roles: r.list("http.roles", ROLES_HINT, role),
+        hosts: r.list("http.hosts", HOSTS_HINT, host),
     }
 }
 

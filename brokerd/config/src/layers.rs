@@ -12,37 +12,37 @@ use super::{FileText, Problem, Source, Sources, syntax};
 pub(super) const PREFIX: &str = "BROKERD_";
 /// Separates the levels of a key in an environment variable. Every key has at least two levels, so a variable without
 /// it is not a setting. Kubernetes sets `BROKERD_PORT` and `BROKERD_SERVICE_HOST` for a service named `brokerd`.
-pub(super) const LEVEL: &str = "__";
+pub(super) const SEPARATOR: &str = "__";
 /// The byte-order mark. It can appear in the first line of an environment file.
-const MARK: char = '\u{feff}';
+const BOM: char = '\u{feff}';
 /// The deepest keys are `listeners.tcp.<name>.<key>`. One more level is read, so that errors show the whole key.
-const DEEPEST: usize = 5;
+const MAX_DEPTH: usize = 5;
 
-const LISTED: usize = 50;
+const MAX_SYNTAX_ERRORS: usize = 50;
 
 #[derive(Clone, Debug)]
 pub(super) struct Entry {
     pub(super) value: Value,
     /// The text as typed, if the source has no types.
-    pub(super) typed: Option<String>,
+    pub(super) raw: Option<String>,
     pub(super) source: Source,
 }
 
 impl Entry {
     /// Parses a value from a source without types. Text that is not TOML becomes a string. Spaces and line ends around
     /// it are removed: to keep them, put the text in quotes.
-    fn typed(text: &str, source: Source) -> Self {
-        let text = text.trim_matches(|c: char| c.is_whitespace() || c == MARK);
+    fn from_raw(text: &str, source: Source) -> Self {
+        let text = text.trim_matches(|c: char| c.is_whitespace() || c == BOM);
         let value = DeValue::parse(text);
         let value = value.map_or_else(|_| Value::Text(text.to_owned()), |value| Value::from_toml(value.get_ref()));
-        Self { value, typed: Some(text.to_owned()), source }
+        Self { value, raw: Some(text.to_owned()), source }
     }
 
     /// The value as a string, even if it was typed without quotes and parsed as another type.
     pub(super) fn text(&self) -> Option<&str> {
         match &self.value {
             Value::Text(text) => Some(text),
-            _ => self.typed.as_deref(),
+            _ => self.raw.as_deref(),
         }
     }
 }
@@ -55,32 +55,36 @@ pub(super) fn merge(sources: &Sources, problems: &mut Vec<Problem>) -> Entries {
     if let Some(file) = &sources.file {
         read_file(file, &mut entries, problems);
         refuse_both_names(&entries, problems);
-        rename(&mut entries);
+        apply_renames(&mut entries);
     }
     let given = sources.set.iter().filter_map(|assignment| assignment.split_once('='));
-    let listeners: BTreeSet<String> =
-        entries.keys().map(String::as_str).chain(given.map(|(key, _)| key.trim())).filter_map(listener).collect();
+    let listeners: BTreeSet<String> = entries
+        .keys()
+        .map(String::as_str)
+        .chain(given.map(|(key, _)| key.trim()))
+        .filter_map(listener_prefix)
+        .collect();
     for (name, value) in &sources.environment {
         read_variable(name, value, &listeners, &mut entries, problems);
-        rename(&mut entries);
+        apply_renames(&mut entries);
     }
     for assignment in &sources.set {
         read_assignment(assignment, &mut entries, problems);
-        rename(&mut entries);
+        apply_renames(&mut entries);
     }
     if let Some(name) = &sources.node_name {
         let (value, source) = (Value::Text(name.clone()), Source::Flag("--node-name"));
-        entries.insert("node.name".into(), Entry { value, typed: None, source });
+        entries.insert("node.name".into(), Entry { value, raw: None, source });
     }
     if !sources.seeds.is_empty() {
         let value = Value::List(sources.seeds.iter().cloned().map(Value::Text).collect());
-        entries.insert("cluster.seeds".into(), Entry { value, typed: None, source: Source::Flag("--seed") });
+        entries.insert("cluster.seeds".into(), Entry { value, raw: None, source: Source::Flag("--seed") });
     }
     entries
 }
 
 /// Maps deprecated key names to the new ones. Runs after each source, so that the later source wins with either name.
-fn rename(entries: &mut Entries) {
+fn apply_renames(entries: &mut Entries) {
     for (old, new) in renamed::KEYS {
         if let Some(entry) = entries.remove(old) {
             entries.insert(new.to_owned(), entry);
@@ -98,9 +102,9 @@ fn refuse_both_names(entries: &Entries, problems: &mut Vec<Problem>) {
 }
 
 fn read_file(file: &FileText, entries: &mut Entries, problems: &mut Vec<Problem>) {
-    let lines = Lines::of(file);
+    let lines = LineIndex::new(file);
     let (table, errors) = DeTable::parse_recoverable(&file.text);
-    if let Some((line, why)) = syntax::of_another_program(&file.text).filter(|_| !errors.is_empty()) {
+    if let Some((line, why)) = syntax::detect_foreign_format(&file.text).filter(|_| !errors.is_empty()) {
         let source = Source::File { path: lines.path, line };
         problems.push(Problem { key: "syntax".into(), value: None, source, why });
         return;
@@ -110,7 +114,7 @@ fn read_file(file: &FileText, entries: &mut Entries, problems: &mut Vec<Problem>
         let span = error.span().unwrap_or_default();
         let source = lines.source(span.start);
         // One mistake can cause several errors in a line. The first one is enough.
-        if broken.insert(source.clone()) && broken.len() <= LISTED {
+        if broken.insert(source.clone()) && broken.len() <= MAX_SYNTAX_ERRORS {
             // The line is not shown, because it may be a secret without quotes. A key is not secret.
             let key = if error.message() == "duplicate key" { file.text.get(span.clone()) } else { None };
             let line = file.text.lines().nth(lines.number(span.start) - 1);
@@ -128,14 +132,16 @@ fn read_file(file: &FileText, entries: &mut Entries, problems: &mut Vec<Problem>
     entries.retain(|_, entry| !broken.contains(&entry.source));
 }
 
-fn flatten<'t>(path: &mut Vec<&'t str>, table: &'t DeTable<'_>, lines: &Lines, entries: &mut Entries) {
+fn flatten<'t>(path: &mut Vec<&'t str>, table: &'t DeTable<'_>, lines: &LineIndex, entries: &mut Entries) {
     for (key, value) in table {
         path.push(key.get_ref());
         match value.get_ref() {
-            DeValue::Table(inner) if !inner.is_empty() && path.len() < DEEPEST => flatten(path, inner, lines, entries),
+            DeValue::Table(inner) if !inner.is_empty() && path.len() < MAX_DEPTH => {
+                flatten(path, inner, lines, entries)
+            }
             leaf => {
                 let (value, source) = (Value::from_toml(leaf), lines.source(key.span().start));
-                entries.insert(path.join("."), Entry { value, typed: None, source });
+                entries.insert(path.join("."), Entry { value, raw: None, source });
             }
         }
         path.pop();
@@ -143,7 +149,7 @@ fn flatten<'t>(path: &mut Vec<&'t str>, table: &'t DeTable<'_>, lines: &Lines, e
 }
 
 /// The part of a key that names a listener, such as `listeners.tcp.Public.`
-fn listener(key: &str) -> Option<String> {
+fn listener_prefix(key: &str) -> Option<String> {
     let (at, _) = key.match_indices('.').nth(2).filter(|_| key.starts_with("listeners."))?;
     Some(key[..=at].to_owned())
 }
@@ -157,21 +163,21 @@ fn read_variable(
     entries: &mut Entries,
     problems: &mut Vec<Problem>,
 ) {
-    let Some(key) = name.to_str().and_then(|name| name.trim_start_matches(MARK).strip_prefix(PREFIX)) else {
+    let Some(key) = name.to_str().and_then(|name| name.trim_start_matches(BOM).strip_prefix(PREFIX)) else {
         return;
     };
-    if !key.contains(LEVEL) {
+    if !key.contains(SEPARATOR) {
         return;
     }
     let source = Source::Environment(format!("{PREFIX}{key}"));
-    let mut key = key.replace(LEVEL, ".").to_lowercase();
-    let named = listener(&key).filter(|named| !listeners.contains(named));
+    let mut key = key.replace(SEPARATOR, ".").to_lowercase();
+    let named = listener_prefix(&key).filter(|named| !listeners.contains(named));
     if let Some(meant) = named.and_then(|named| listeners.iter().find(|it| it.eq_ignore_ascii_case(&named))) {
         key.replace_range(..meant.len(), meant);
     }
     match value.to_str() {
         Some(text) => {
-            entries.insert(key, Entry::typed(text, source));
+            entries.insert(key, Entry::from_raw(text, source));
         }
         None => problems.push(Problem { key, value: None, source, why: "is not UTF-8 text".into() }),
     }
@@ -180,7 +186,7 @@ fn read_variable(
 fn read_assignment(assignment: &str, entries: &mut Entries, problems: &mut Vec<Problem>) {
     match assignment.split_once('=') {
         Some((key, text)) if !key.trim().is_empty() => {
-            entries.insert(key.trim().to_owned(), Entry::typed(text, Source::Set));
+            entries.insert(key.trim().to_owned(), Entry::from_raw(text, Source::Set));
         }
         _ => {
             let why = "expected KEY=VALUE, as in --set listeners.tcp.default.bind=127.0.0.1:1884".into();
@@ -193,26 +199,26 @@ fn read_assignment(assignment: &str, entries: &mut Entries, problems: &mut Vec<P
 }
 
 /// Converts `cluster.seeds` to `BROKERD_CLUSTER__SEEDS`.
-pub(super) fn variable_of(key: &str) -> String {
-    format!("{PREFIX}{}", key.replace('.', LEVEL).to_uppercase())
+pub(super) fn variable_name(key: &str) -> String {
+    format!("{PREFIX}{}", key.replace('.', SEPARATOR).to_uppercase())
 }
 
 /// Detects a mistyped variable, such as `BROKERD_CLUSTER_SECRET` for `cluster.secret`. Ignoring it would lose a
 /// setting.
-pub(super) fn nearly<'k>(name: &OsString, mut keys: impl Iterator<Item = &'k str>) -> Option<(&str, &'k str)> {
+pub(super) fn near_miss<'k>(name: &OsString, mut keys: impl Iterator<Item = &'k str>) -> Option<(&str, &'k str)> {
     let name = name.to_str()?;
-    let rest = name.strip_prefix(PREFIX).filter(|rest| !rest.contains(LEVEL))?;
+    let rest = name.strip_prefix(PREFIX).filter(|rest| !rest.contains(SEPARATOR))?;
     let key = keys.find(|key| key.replace('.', "_").eq_ignore_ascii_case(rest))?;
     Some((name, key))
 }
 
-struct Lines {
+struct LineIndex {
     path: String,
     ends: Vec<usize>,
 }
 
-impl Lines {
-    fn of(file: &FileText) -> Self {
+impl LineIndex {
+    fn new(file: &FileText) -> Self {
         let ends = file.text.bytes().enumerate().filter(|(_, byte)| *byte == b'\n').map(|(at, _)| at).collect();
         Self { path: file.path.display().to_string(), ends }
     }

@@ -22,7 +22,6 @@ mod log;
 mod network;
 mod notation;
 mod otel;
-mod own_tls;
 mod problem;
 mod reader;
 mod redis;
@@ -31,13 +30,14 @@ mod rule_sections;
 mod rules;
 mod running;
 mod sections;
+mod server_tls;
 mod settings;
 mod sizes;
-mod slips;
 mod sources;
 mod sql;
 mod syntax;
 mod types;
+mod typos;
 mod unavailable;
 mod value;
 
@@ -62,11 +62,11 @@ pub use mqtt::bridge_topic::{BridgeTopic, Side};
 pub use network::Network;
 pub use notation::has_foreign_value;
 pub use otel::{Collector, Otel, Protocol};
-pub use own_tls::OwnTls;
 pub use problem::{Problem, Source, printable};
 use reader::Reader;
 pub use rule_sections::sinks;
 pub use running::{Change, Plan, Running};
+pub use server_tls::OwnTls;
 pub use settings::{Setting, settings};
 pub use sources::{FileText, Machine, Sources};
 pub use types::{
@@ -80,10 +80,10 @@ pub use unavailable::unavailable;
 /// wrong type, out of range or in conflict with another key has one problem.
 pub fn load(sources: &Sources) -> Result<Config, Vec<Problem>> {
     let (config, reader) = resolve(sources);
-    checked(config, reader)
+    into_result(config, reader)
 }
 
-fn checked(config: Config, reader: Reader) -> Result<Config, Vec<Problem>> {
+fn into_result(config: Config, reader: Reader) -> Result<Config, Vec<Problem>> {
     let mut problems = reader.into_problems();
     if problems.is_empty() {
         return Ok(config);
@@ -102,9 +102,9 @@ fn resolve_entries(entries: layers::Entries, problems: Vec<Problem>, sources: &S
     let mut reader = Reader::new(entries, problems);
     let mut config = sections::read(&mut reader, sources);
     rules::check(&mut reader, &mut config);
-    reader.warn_of_strangers();
-    reader.warn_of_comments();
+    reader.warn_unsafe_files();
+    reader.warn_comment_in_secret();
     config.warnings = reader.take_warnings();
-    reader.refuse_unknown(&sources.environment, sections::reserved);
+    reader.refuse_unknown(&sources.environment, sections::foreign_key_hint);
     (config, reader)
 }

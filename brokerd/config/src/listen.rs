@@ -6,26 +6,26 @@ use std::net::{IpAddr, Ipv6Addr, SocketAddr};
 /// One address, or both addresses of `localhost` (RFC 6761, 6.3). Port 0 lets the kernel choose.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Listen {
-    first: SocketAddr,
+    primary: SocketAddr,
     is_localhost: bool,
 }
 
 impl Listen {
     pub(super) fn parse(text: &str) -> Option<Self> {
-        let first = super::notation::address(text)?;
-        Some(Self { first, is_localhost: text.starts_with("localhost:") })
+        let first = super::notation::parse_address(text)?;
+        Some(Self { primary: first, is_localhost: text.starts_with("localhost:") })
     }
 
     /// The address. For `localhost`, this is the IPv4 address.
     #[must_use]
     pub const fn address(self) -> SocketAddr {
-        self.first
+        self.primary
     }
 
     /// The IPv6 address of `localhost`.
     #[must_use]
     pub fn second(self) -> Option<SocketAddr> {
-        self.is_localhost.then(|| SocketAddr::new(IpAddr::V6(Ipv6Addr::LOCALHOST), self.first.port()))
+        self.is_localhost.then(|| SocketAddr::new(IpAddr::V6(Ipv6Addr::LOCALHOST), self.primary.port()))
     }
 
     /// Without the second address of `localhost`.
@@ -37,24 +37,24 @@ impl Listen {
     /// With the port that the kernel has chosen.
     #[must_use]
     pub const fn at(self, port: u16) -> Self {
-        Self { first: SocketAddr::new(self.first.ip(), port), ..self }
+        Self { primary: SocketAddr::new(self.primary.ip(), port), ..self }
     }
 
     /// `127.0.0.1:1883`, or `127.0.0.1:1883 and [::1]:1883`.
     #[must_use]
     pub fn in_full(self) -> String {
-        self.second().map_or_else(|| self.first.to_string(), |second| format!("{} and {second}", self.first))
+        self.second().map_or_else(|| self.primary.to_string(), |second| format!("{} and {second}", self.primary))
     }
 }
 
 impl From<SocketAddr> for Listen {
     fn from(first: SocketAddr) -> Self {
-        Self { first, is_localhost: false }
+        Self { primary: first, is_localhost: false }
     }
 }
 
 impl fmt::Display for Listen {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        if self.is_localhost { write!(f, "localhost:{}", self.first.port()) } else { self.first.fmt(f) }
+        if self.is_localhost { write!(f, "localhost:{}", self.primary.port()) } else { self.primary.fmt(f) }
     }
 }

@@ -15,12 +15,12 @@ use super::{Authenticator, authenticators};
 const BILLION: usize = 1_000_000_000;
 /// Each listener is a task. A higher count points to a bug in a configuration generator.
 const MAX_LISTENERS: usize = 64;
-const LARGEST_PACKET: u32 = 268_435_460;
+const MAX_PACKET_SIZE: u32 = 268_435_460;
 
 const ADDRESS: &str = "an IP address (or localhost) and a port, as in 127.0.0.1:1883; port 0 lets the kernel choose";
-const NAME: &str = "1 to 64 characters of A-Z a-z 0-9 . _ @ -";
+const NAME_HINT: &str = "1 to 64 characters of A-Z a-z 0-9 . _ @ -";
 const ORIGIN: &str = "a list of origins, as in [\"https://example.com\", \"http://localhost:3000\"], or [\"*\"]";
-const SOCKET: &str = "an absolute path of at most 107 bytes";
+const SOCKET_HINT: &str = "an absolute path of at most 107 bytes";
 
 /// The transport that carries MQTT.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -56,7 +56,7 @@ impl Kind {
     }
 
     /// The customary port, for the listener named `default`.
-    const fn port(self) -> u16 {
+    const fn default_port(self) -> u16 {
         match self {
             Self::Tcp | Self::Unix => 1883,
             Self::Tls => 8883,
@@ -189,7 +189,7 @@ pub(super) fn read(r: &mut Reader) -> Listeners {
     }
     if let Some((kind, name)) = names.get(MAX_LISTENERS) {
         let why = format!("is one of {} listeners; at most {MAX_LISTENERS} are allowed", names.len());
-        r.refuse_part(&format!("listeners.{}.{name}", kind.name()), |key| key.starts_with("listeners."), why);
+        r.refuse_subtree(&format!("listeners.{}.{name}", kind.name()), |key| key.starts_with("listeners."), why);
         names.clear();
     }
     if names.is_empty() {
@@ -197,7 +197,7 @@ pub(super) fn read(r: &mut Reader) -> Listeners {
     }
     let mut all = BTreeMap::new();
     for (kind, name) in names {
-        let listener = listener(r, kind, &name);
+        let listener = read_listener(r, kind, &name);
         all.insert((kind, name), listener);
     }
     Listeners(all)
@@ -205,77 +205,77 @@ pub(super) fn read(r: &mut Reader) -> Listeners {
 
 /// Refuses keys of a listener directly in `[listeners.tcp]`, and an address as the value of `listeners.tcp.default`.
 fn refuse_nameless(r: &mut Reader, section: &str) {
-    let Some(key) = r.values_of(section).into_iter().next() else { return };
+    let Some(key) = r.direct_keys(section).into_iter().next() else { return };
     let why = format!("a listener needs a name: write [{section}.default], or {section}.default.bind");
-    r.refuse_part(&key, |key| key.strip_prefix(section).is_some_and(|rest| rest.matches('.').count() == 1), why);
+    r.refuse_subtree(&key, |key| key.strip_prefix(section).is_some_and(|rest| rest.matches('.').count() == 1), why);
 }
 
-fn listener(r: &mut Reader, kind: Kind, name: &str) -> Listener {
+fn read_listener(r: &mut Reader, kind: Kind, name: &str) -> Listener {
     let section = format!("listeners.{}.{name}", kind.name());
     r.section(&section);
     if !is_name(name) {
-        r.refuse(&section, format!("invalid listener name: expected {NAME}"));
+        r.refuse(&section, format!("invalid listener name: expected {NAME_HINT}"));
     }
     let key = |key: &str| format!("{section}.{key}");
-    let limit = r.size(&key("max_packet_size"), LARGEST_PACKET, 256..=LARGEST_PACKET);
+    let limit = r.size(&key("max_packet_size"), MAX_PACKET_SIZE, 256..=MAX_PACKET_SIZE);
     Listener {
         kind,
         name: name.to_owned(),
-        bind: if kind == Kind::Unix { socket(r, &section) } else { bind(r, kind, name, &section) },
+        bind: if kind == Kind::Unix { read_socket(r, &section) } else { read_bind(r, kind, name, &section) },
         max_connections: r.integer(&key("max_connections"), 0, 0..=BILLION),
         max_connect_rate: r.integer(&key("max_connect_rate"), 0, 0..=1_000_000),
-        each: rates(r, &key("")),
-        total: rates(r, &key("total_")),
+        each: read_rates(r, &key("")),
+        total: read_rates(r, &key("total_")),
         backlog: r.integer(&key("backlog"), 4096, 1..=65_535),
         max_packet_size: r.is_set(&key("max_packet_size")).then_some(limit),
         allow_anonymous: r.boolean(&key("allow_anonymous"), false),
         sources: authenticators::read(r, &key("sources")).into(),
-        tenant: r.text(&key("tenant"), NAME, |text| is_name(text).then(|| text.into())).unwrap_or_default(),
+        tenant: r.text(&key("tenant"), NAME_HINT, |text| is_name(text).then(|| text.into())).unwrap_or_default(),
         proxy_protocol: r.boolean(&key("proxy_protocol"), false),
-        proxy_protocol_from: networks(r, kind, &key("proxy_protocol_from")),
-        tls: kind.has_tls().then(|| tls(r, &section)),
-        path: kind.has_web_socket().then(|| path(r, &key("path"))),
-        origins: if kind.has_web_socket() { r.list(&key("origins"), ORIGIN, origin) } else { Vec::new() },
+        proxy_protocol_from: read_networks(r, kind, &key("proxy_protocol_from")),
+        tls: kind.has_tls().then(|| read_tls(r, &section)),
+        path: kind.has_web_socket().then(|| read_ws_path(r, &key("path"))),
+        origins: if kind.has_web_socket() { r.list(&key("origins"), ORIGIN, parse_origin) } else { Vec::new() },
     }
 }
 
-fn rates(r: &mut Reader, whose: &str) -> Rates {
+fn read_rates(r: &mut Reader, whose: &str) -> Rates {
     Rates {
         messages: r.integer(&format!("{whose}messages_rate"), 0, 0..=1_000_000_000),
         bytes: r.size(&format!("{whose}bytes_rate"), 0, 0..=1 << 40),
     }
 }
 
-fn bind(r: &mut Reader, kind: Kind, name: &str, section: &str) -> Bind {
+fn read_bind(r: &mut Reader, kind: Kind, name: &str, section: &str) -> Bind {
     let key = format!("{section}.bind");
     let bind = r.text(&key, ADDRESS, Listen::parse);
     if bind.is_none() && name != "default" && !r.is_set(&key) {
         r.refuse(&key, format!("is missing: expected {ADDRESS}"));
     }
-    Bind::Address(bind.unwrap_or(loopback(kind.port()).into()))
+    Bind::Address(bind.unwrap_or(loopback(kind.default_port()).into()))
 }
 
-fn socket(r: &mut Reader, section: &str) -> Bind {
+fn read_socket(r: &mut Reader, section: &str) -> Bind {
     let key = format!("{section}.socket");
     // `sockaddr_un` holds 108 bytes, including the final zero.
     let fits = |text: &str| is_path(text) && text.starts_with('/') && text.len() <= 107;
-    let path = r.text(&key, SOCKET, |text| fits(text).then(|| PathBuf::from(text)));
+    let path = r.text(&key, SOCKET_HINT, |text| fits(text).then(|| PathBuf::from(text)));
     if path.is_none() && !r.is_set(&key) {
-        r.refuse(&key, format!("is missing: expected {SOCKET}"));
+        r.refuse(&key, format!("is missing: expected {SOCKET_HINT}"));
     }
     let octal = |text: &str| u32::from_str_radix(text, 8).ok().filter(|mode| *mode <= 0o777 && text.len() <= 4);
     let mode = r.text(&format!("{section}.mode"), "permission bits in octal, in quotes, as in \"0660\"", octal);
     Bind::Path { path: path.unwrap_or_default(), mode: mode.unwrap_or(0o660) }
 }
 
-fn networks(r: &mut Reader, kind: Kind, key: &str) -> Vec<Network> {
+fn read_networks(r: &mut Reader, kind: Kind, key: &str) -> Vec<Network> {
     if kind == Kind::Unix {
         return Vec::new(); // write access to the socket implies trust
     }
     r.list(key, "a list of networks, as in [\"10.0.0.0/8\", \"192.0.2.7\", \"fd00::/8\"]", Network::parse)
 }
 
-fn tls(r: &mut Reader, section: &str) -> Tls {
+fn read_tls(r: &mut Reader, section: &str) -> Tls {
     let mut file = |name: &str, is_needed: bool| {
         let key = format!("{section}.{name}");
         let path = r.path(&key);
@@ -304,7 +304,7 @@ fn tls(r: &mut Reader, section: &str) -> Tls {
     }
 }
 
-fn path(r: &mut Reader, key: &str) -> String {
+fn read_ws_path(r: &mut Reader, key: &str) -> String {
     let fits = |text: &str| {
         text.starts_with('/') && text.len() <= 255 && text.bytes().all(|byte| byte.is_ascii_graphic() && byte != b'?')
     };
@@ -312,7 +312,7 @@ fn path(r: &mut Reader, key: &str) -> String {
     path.unwrap_or_else(|| "/mqtt".into())
 }
 
-fn origin(text: &str) -> Option<String> {
+fn parse_origin(text: &str) -> Option<String> {
     let is_origin = text.split_once("://").is_some_and(|(scheme, host)| {
         !scheme.is_empty() && !host.is_empty() && host.bytes().all(|byte| byte.is_ascii_graphic() && byte != b'/')
     });

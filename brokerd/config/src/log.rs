@@ -18,7 +18,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_misspelt_level_is_no_filter() {
+    fn misspelt_level_is_refused() {
         for text in ["info", "DEBUG", "warn,brokerd=debug", "info,brokerd::cluster=trace", "off"] {
             assert!(is_log_filter(text), "{text}");
         }

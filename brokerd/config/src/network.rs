@@ -22,7 +22,7 @@ impl Network {
             None => width,
         };
         let mask = u128::MAX.checked_shl(128 - bits).unwrap_or(0) >> (128 - width);
-        let (number, is_v4) = number(address);
+        let (number, is_v4) = to_bits(address);
         // The host bits must be 0, because 10.1.2.3/8 is a mistake: it may mean /32.
         (number & mask == number).then_some(Self { address: number, mask, is_v4 })
     }
@@ -30,7 +30,7 @@ impl Network {
     /// The network of an address with this prefix length, or only the address if it has fewer bits.
     #[must_use]
     pub fn around(address: IpAddr, bits: u8) -> Self {
-        let (number, is_v4) = number(address.to_canonical());
+        let (number, is_v4) = to_bits(address.to_canonical());
         let width: u32 = if is_v4 { 32 } else { 128 };
         let mask = u128::MAX.checked_shl(128 - width.min(bits.into())).unwrap_or(0) >> (128 - width);
         Self { address: number & mask, mask, is_v4 }
@@ -45,7 +45,7 @@ impl Network {
     /// An IPv4-mapped address counts as IPv4.
     #[must_use]
     pub fn contains(&self, address: IpAddr) -> bool {
-        let (number, is_v4) = number(address.to_canonical());
+        let (number, is_v4) = to_bits(address.to_canonical());
         is_v4 == self.is_v4 && number & self.mask == self.address
     }
 }
@@ -64,7 +64,7 @@ impl fmt::Display for Network {
     }
 }
 
-fn number(address: IpAddr) -> (u128, bool) {
+fn to_bits(address: IpAddr) -> (u128, bool) {
     match address {
         IpAddr::V4(address) => (u128::from(address.to_bits()), true),
         IpAddr::V6(address) => (address.to_bits(), false),
@@ -77,7 +77,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_network_holds_its_addresses_and_no_others() {
+    fn network_contains_only_its_addresses() {
         let network = Network::parse("10.0.0.0/8").unwrap();
         assert!(network.contains("10.255.0.1".parse().unwrap()));
         assert!(network.contains("::ffff:10.1.2.3".parse().unwrap()));
@@ -96,7 +96,7 @@ mod tests {
     }
 
     #[test]
-    fn network_parses_and_contains_addresses() {
+    fn parse_and_display_round_trip() {
         for text in ["10.0.0.0/8", "192.0.2.7", "0.0.0.0/0", "fd00::/8", "::/0", "2001:db8::1"] {
             let network = Network::parse(text).unwrap();
             assert_eq!(network.to_string(), text);

@@ -1,11 +1,11 @@
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::time::Duration;
 
-use super::{Secret, slips};
+use super::{Secret, typos};
 
-const DURATIONS: [(&str, u64); 5] = [("d", 86_400_000), ("h", 3_600_000), ("m", 60_000), ("s", 1_000), ("ms", 1)];
+const TIME_UNITS: [(&str, u64); 5] = [("d", 86_400_000), ("h", 3_600_000), ("m", 60_000), ("s", 1_000), ("ms", 1)];
 
-const SIZES: [(&str, u64); 9] = [
+const SIZE_UNITS: [(&str, u64); 9] = [
     ("TiB", 1 << 40),
     ("GiB", 1 << 30),
     ("MiB", 1 << 20),
@@ -20,31 +20,31 @@ const SIZES: [(&str, u64); 9] = [
 /// `500ms`, `2s`, `1m`. The unit is mandatory, because seconds and milliseconds are easily confused.
 pub(super) fn parse_duration(text: &str) -> Option<Duration> {
     let (number, unit) = split_unit(text)?;
-    scale(number, unit, &DURATIONS).map(Duration::from_millis)
+    scale(number, unit, &TIME_UNITS).map(Duration::from_millis)
 }
 
 /// `2h`, `7200`. Fractions of a second are refused.
 pub(super) fn parse_seconds(text: &str) -> Option<u64> {
     let (number, unit) = split_unit(text)?;
-    let millis = if unit.is_empty() { return Some(number) } else { scale(number, unit, &DURATIONS)? };
+    let millis = if unit.is_empty() { return Some(number) } else { scale(number, unit, &TIME_UNITS)? };
     millis.is_multiple_of(1_000).then_some(millis / 1_000)
 }
 
 /// `64KiB`, `1MB`, `4096`.
 pub(super) fn parse_size(text: &str) -> Option<u64> {
     let (number, unit) = split_unit(text)?;
-    if unit.is_empty() { Some(number) } else { scale(number, unit, &SIZES) }
+    if unit.is_empty() { Some(number) } else { scale(number, unit, &SIZE_UNITS) }
 }
 
 /// Uses the largest unit that divides the duration.
-pub(super) fn show_duration(duration: Duration) -> String {
+pub(super) fn format_duration(duration: Duration) -> String {
     let millis = u64::try_from(duration.as_millis()).unwrap_or(u64::MAX);
-    if millis == 0 { "0s".into() } else { in_largest_unit(millis, &DURATIONS) }
+    if millis == 0 { "0s".into() } else { in_largest_unit(millis, &TIME_UNITS) }
 }
 
 /// Uses the largest binary unit that divides the size.
-pub(super) fn show_size(bytes: u64) -> String {
-    if bytes < 1024 { bytes.to_string() } else { in_largest_unit(bytes, &SIZES[..4]) }
+pub(super) fn format_size(bytes: u64) -> String {
+    if bytes < 1024 { bytes.to_string() } else { in_largest_unit(bytes, &SIZE_UNITS[..4]) }
 }
 
 fn split_unit(text: &str) -> Option<(u64, &str)> {
@@ -69,7 +69,7 @@ pub(super) fn loopback(port: u16) -> SocketAddr {
 }
 
 /// Parses `IP:PORT` or `localhost:PORT`. Other host names would need a resolver.
-pub(super) fn address(text: &str) -> Option<SocketAddr> {
+pub(super) fn parse_address(text: &str) -> Option<SocketAddr> {
     match text.strip_prefix("localhost:") {
         Some(port) => Some(loopback(port.parse().ok()?)),
         None => text.parse().ok(),
@@ -94,21 +94,21 @@ pub(super) fn is_filter(text: &str) -> bool {
 
 /// Refuses paths that the kernel rejects or that were typed by mistake, such as one that ends with a space.
 pub(super) fn is_path(text: &str) -> bool {
-    !text.is_empty() && slips::in_text(text).is_none()
+    !text.is_empty() && typos::text_hint(text).is_none()
 }
 
 /// Refuses a template variable that was not replaced.
-pub(super) fn secret(text: &str) -> Option<Secret> {
+pub(super) fn parse_secret(text: &str) -> Option<Secret> {
     (!files::is_unfilled(text)).then(|| Secret::new(text.to_owned()))
 }
 
 /// Whether a topic has a placeholder of another broker, such as `${clientid}` or `%m`. Here it would be literal text.
 pub fn has_foreign_value(topic: &str) -> bool {
-    const MARKS: [&str; 8] =
+    const PLACEHOLDERS: [&str; 8] =
         ["${", "{clientid}", "{client_id}", "{client}", "{username}", "{user}", "$clientid", "$username"];
     let is_letter = |level: &str| matches!(level.as_bytes(), [b'%', letter] if letter.is_ascii_alphabetic());
     let lower = topic.to_lowercase();
-    MARKS.iter().any(|mark| lower.contains(mark))
+    PLACEHOLDERS.iter().any(|mark| lower.contains(mark))
         || topic.split('/').any(|level| is_letter(level) && !matches!(level, "%c" | "%u"))
 }
 

@@ -50,11 +50,11 @@ const ENDPOINT: &str = "http:// and a host, with a port if it is not 80, as in h
 const NO_TLS: &str = "TLS is not supported, so nothing is reported: use http://HOST:PORT. For a collector with TLS, \
                       run a local collector that forwards the reports";
 
-fn endpoint(text: &str) -> Option<String> {
+fn parse_endpoint(text: &str) -> Option<String> {
     (text.starts_with("http://") && is_url(text)).then(|| text.to_owned())
 }
 
-fn protocol(text: &str) -> Option<Protocol> {
+fn parse_protocol(text: &str) -> Option<Protocol> {
     match text {
         "http/protobuf" => Some(Protocol::Http),
         "grpc" => Some(Protocol::Grpc),
@@ -65,11 +65,11 @@ fn protocol(text: &str) -> Option<Protocol> {
 pub(super) fn read(r: &mut Reader, sources: &Sources) -> Otel {
     let period = "0s, or a time with its unit (ms, s, m, h, d), from 100ms to 1d";
     let fits = |it: &Duration| it.is_zero() || (Duration::from_millis(100)..=Duration::from_secs(86_400)).contains(it);
-    let keys = Keys {
-        endpoint: r.text("otel.endpoint", ENDPOINT, endpoint),
-        protocol: r.text("otel.protocol", "http/protobuf or grpc", protocol),
+    let keys = ExporterKeys {
+        endpoint: r.text("otel.endpoint", ENDPOINT, parse_endpoint),
+        protocol: r.text("otel.protocol", "http/protobuf or grpc", parse_protocol),
     };
-    let attributes = pairs(sources.variable("OTEL_RESOURCE_ATTRIBUTES").unwrap_or_default());
+    let attributes = parse_pairs(sources.variable("OTEL_RESOURCE_ATTRIBUTES").unwrap_or_default());
     let named = attributes.iter().find(|(name, _)| name == "service.name").map(|(_, value)| value.clone());
     let interval = sources.variable("OTEL_METRIC_EXPORT_INTERVAL").and_then(|millis| millis.parse().ok());
     let metrics = r.text("otel.metrics", period, |text| parse_duration(text).filter(fits));
@@ -85,24 +85,24 @@ pub(super) fn read(r: &mut Reader, sources: &Sources) -> Otel {
     }
 }
 
-struct Keys {
+struct ExporterKeys {
     endpoint: Option<String>,
     protocol: Option<Protocol>,
 }
 
 /// Precedence: the keys, then the variables for this signal, then the variables for all signals
 /// (opentelemetry.io/docs/specs/otel/protocol/exporter).
-fn collector(r: &mut Reader, sources: &Sources, keys: &Keys, (kind, path): (&str, &str)) -> Option<Collector> {
+fn collector(r: &mut Reader, sources: &Sources, keys: &ExporterKeys, (kind, path): (&str, &str)) -> Option<Collector> {
     let variable = |name: &str| {
         let names = [format!("OTEL_EXPORTER_OTLP_{kind}_{name}"), format!("OTEL_EXPORTER_OTLP_{name}")];
         names.into_iter().find_map(|name| sources.variable(&name).map(|value| (name.clone(), value.trim())))
     };
     let (base, path) = match &keys.endpoint {
         Some(base) => (base.clone(), path.to_owned()),
-        None if r.is_set("otel.endpoint") || !is_on(sources, kind) => return None,
+        None if r.is_set("otel.endpoint") || !is_enabled(sources, kind) => return None,
         None => {
             let (name, url) = variable("ENDPOINT")?;
-            let Some((base, given)) = split(url) else {
+            let Some((base, given)) = split_url(url) else {
                 warn(r, &name, without_password(url), NO_TLS);
                 return None;
             };
@@ -112,7 +112,7 @@ fn collector(r: &mut Reader, sources: &Sources, keys: &Keys, (kind, path): (&str
         }
     };
     let asked = variable("PROTOCOL").and_then(|(name, value)| {
-        let known = protocol(value);
+        let known = parse_protocol(value);
         if known.is_none() {
             let why = "unsupported protocol: using http/protobuf at the same address. Supported are http/protobuf and \
                        grpc";
@@ -130,7 +130,7 @@ fn collector(r: &mut Reader, sources: &Sources, keys: &Keys, (kind, path): (&str
     };
     let mut headers = Vec::new();
     if let Some((name, given)) = variable("HEADERS") {
-        for (key, value) in pairs(given) {
+        for (key, value) in parse_pairs(given) {
             if HeaderName::try_from(&key).is_ok() && HeaderValue::try_from(&value).is_ok() {
                 headers.push((key.to_lowercase(), Secret::new(value)));
             } else {
@@ -149,22 +149,22 @@ fn collector(r: &mut Reader, sources: &Sources, keys: &Keys, (kind, path): (&str
 }
 
 /// Whether the variables enable OTLP export for this signal.
-fn is_on(sources: &Sources, kind: &str) -> bool {
+fn is_enabled(sources: &Sources, kind: &str) -> bool {
     let is_off = sources.variable("OTEL_SDK_DISABLED").is_some_and(|value| value.eq_ignore_ascii_case("true"));
     let exporters = sources.variable(&format!("OTEL_{kind}_EXPORTER"));
     !is_off && exporters.is_none_or(|names| names.split(',').any(|name| name.trim() == "otlp"))
 }
 
 /// Splits a URL into `http://host:port` and the path.
-fn split(url: &str) -> Option<(String, &str)> {
+fn split_url(url: &str) -> Option<(String, &str)> {
     let uri: Uri = url.parse().ok()?;
-    let base = endpoint(&format!("{}://{}", uri.scheme_str()?, uri.authority()?))?;
+    let base = parse_endpoint(&format!("{}://{}", uri.scheme_str()?, uri.authority()?))?;
     let path = url.get(base.len()..).filter(|path| !path.is_empty()).unwrap_or("/");
     Some((base, path))
 }
 
 /// Parses `name=value,name=value`. The values may be percent-encoded.
-fn pairs(text: &str) -> Vec<(String, String)> {
+fn parse_pairs(text: &str) -> Vec<(String, String)> {
     let pair = |pair: &str| {
         let (name, value) = pair.split_once('=')?;
         let value = percent_encoding::percent_decode_str(value.trim()).decode_utf8().ok()?;

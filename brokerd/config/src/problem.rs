@@ -83,9 +83,9 @@ fn escaped(c: char) -> impl Iterator<Item = char> {
 /// Hides passwords in a value. Operators may paste a whole URL, with user and password, into the wrong key.
 pub(super) fn without_password(value: &str) -> String {
     const HIDDEN: &str = "(not shown)";
-    const SETTINGS: [&str; 5] = ["password=", "passwd=", "pwd=", "secret=", "token="];
+    const SECRET_PARAMS: [&str; 5] = ["password=", "passwd=", "pwd=", "secret=", "token="];
     let lower = value.to_lowercase().replace(' ', ""); // TOML allows spaces around `=`
-    if SETTINGS.iter().any(|name| lower.contains(name)) {
+    if SECRET_PARAMS.iter().any(|name| lower.contains(name)) {
         return HIDDEN.into();
     }
     match value.rsplit_once('@') {
@@ -102,7 +102,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn no_password_of_an_address_is_shown() {
+    fn passwords_in_addresses_are_hidden() {
         for (value, shown) in [
             ("\"redis://:hunter2@db:6379/0\"", "\"redis://(not shown)@db:6379/0\""),
             ("ann:hunt@er2@db:5432", "(not shown)@db:5432"),

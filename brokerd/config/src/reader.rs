@@ -1,8 +1,8 @@
 //! Reads values from the merged layers, key by key, and checks types and ranges. A key counts as known once it has been
 //! read.
 
-mod guess;
-mod refusing;
+mod report;
+mod suggest;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Display;
@@ -10,12 +10,12 @@ use std::ops::RangeInclusive;
 use std::path::PathBuf;
 use std::time::Duration;
 
-pub(super) use refusing::shown;
+pub(super) use report::redacted;
 
 use super::layers::{Entries, Entry};
 use super::rows::{self, Row};
 use super::value::Value;
-use super::{Problem, Source, notation, slips};
+use super::{Problem, Source, notation, typos};
 
 pub(super) trait Number: Copy + PartialOrd + Display + TryFrom<u64> + TryInto<u64> {}
 impl<T: Copy + PartialOrd + Display + TryFrom<u64> + TryInto<u64>> Number for T {}
@@ -26,7 +26,7 @@ pub(super) struct Reader {
     known: BTreeMap<String, String>,
     problems: Vec<Problem>,
     /// Caps the reported problems if the file has syntax errors, because later problems may only be consequences.
-    only: Option<usize>,
+    max_problems: Option<usize>,
     warnings: Vec<Problem>,
 }
 
@@ -34,11 +34,11 @@ impl Reader {
     pub(super) fn new(entries: Entries, problems: Vec<Problem>) -> Self {
         let is_broken = problems.iter().any(|problem| matches!(problem.source, Source::File { .. }));
         let only = is_broken.then_some(problems.len());
-        Self { entries, known: BTreeMap::new(), problems, only, warnings: Vec::new() }
+        Self { entries, known: BTreeMap::new(), problems, max_problems: only, warnings: Vec::new() }
     }
 
     pub(super) fn into_problems(mut self) -> Vec<Problem> {
-        self.problems.truncate(self.only.unwrap_or(usize::MAX));
+        self.problems.truncate(self.max_problems.unwrap_or(usize::MAX));
         self.problems
     }
 
@@ -72,7 +72,7 @@ impl Reader {
     }
 
     /// The keys with a value directly in a section, such as `listeners.tcp.bind`.
-    pub(super) fn values_of(&self, section: &str) -> Vec<String> {
+    pub(super) fn direct_keys(&self, section: &str) -> Vec<String> {
         let is_value = |(key, entry): &(&String, &Entry)| {
             let name = key.strip_prefix(section).and_then(|rest| rest.strip_prefix('.'));
             name.is_some_and(|name| !name.contains('.')) && entry.value != Value::EmptyTable
@@ -84,7 +84,7 @@ impl Reader {
         self.known.insert(key.to_owned(), allowed.to_owned());
         let taken = take(self.entries.get(key)?);
         if taken.is_none() {
-            let hint = self.entries.get(key).and_then(|entry| slips::hint(entry, allowed));
+            let hint = self.entries.get(key).and_then(|entry| typos::hint(entry, allowed));
             let hint = hint.map_or_else(String::new, |hint| format!("{hint}; "));
             self.refuse(key, format!("{hint}expected {allowed}"));
         }
@@ -101,7 +101,7 @@ impl Reader {
     }
 
     pub(super) fn list<T>(&mut self, key: &str, allowed: &str, parse: impl Fn(&str) -> Option<T>) -> Vec<T> {
-        let taken = self.read(key, allowed, |entry| match (&entry.value, &entry.typed) {
+        let taken = self.read(key, allowed, |entry| match (&entry.value, &entry.raw) {
             (Value::List(items), _) => {
                 items.iter().map(|item| if let Value::Text(text) = item { parse(text) } else { None }).collect()
             }
@@ -124,7 +124,7 @@ impl Reader {
         let rows = self.read(key, allowed, |entry| {
             let Value::List(items) = &entry.value else { return None };
             let row = |item: &Value| if let Value::Table(fields) = item { Some(fields.clone()) } else { None };
-            items.iter().map(row).collect::<Option<Vec<_>>>().filter(|rows| rows.len() <= rows::LIMIT)
+            items.iter().map(row).collect::<Option<Vec<_>>>().filter(|rows| rows.len() <= rows::MAX_ROWS)
         });
         let mut taken = Vec::new();
         for (at, fields) in rows.unwrap_or_default().iter().enumerate() {
@@ -155,7 +155,7 @@ impl Reader {
     }
 
     pub(super) fn size<T: Number>(&mut self, key: &str, default: T, range: RangeInclusive<T>) -> T {
-        let shown = |bytes: &T| notation::show_size((*bytes).try_into().unwrap_or(u64::MAX));
+        let shown = |bytes: &T| notation::format_size((*bytes).try_into().unwrap_or(u64::MAX));
         let (least, most) = (shown(range.start()), shown(range.end()));
         let allowed = format!("a number of bytes or a size such as 64KiB or 1MB, from {least} to {most}");
         let taken = self.read(key, &allowed, |entry| match entry.value {
@@ -167,16 +167,16 @@ impl Reader {
 
     /// Reads a duration that MQTT counts in whole seconds.
     pub(super) fn seconds<T: Number>(&mut self, key: &str, default: T, range: RangeInclusive<T>) -> T {
-        self.measure(key, default, range, "seconds, or a time such as 30m or 2h", notation::parse_seconds)
+        self.quantity(key, default, range, "seconds, or a time such as 30m or 2h", notation::parse_seconds)
     }
 
     /// Reads a length that MQTT limits.
     pub(super) fn bytes<T: Number>(&mut self, key: &str, default: T, range: RangeInclusive<T>) -> T {
-        self.measure(key, default, range, "bytes, or a size such as 1KiB", notation::parse_size)
+        self.quantity(key, default, range, "bytes, or a size such as 1KiB", notation::parse_size)
     }
 
     /// Reads an integer, or a text with a unit.
-    fn measure<T: Number>(
+    fn quantity<T: Number>(
         &mut self,
         key: &str,
         default: T,
@@ -193,7 +193,7 @@ impl Reader {
     }
 
     pub(super) fn duration(&mut self, key: &str, default: Duration, range: RangeInclusive<Duration>) -> Duration {
-        let (least, most) = (notation::show_duration(*range.start()), notation::show_duration(*range.end()));
+        let (least, most) = (notation::format_duration(*range.start()), notation::format_duration(*range.end()));
         let allowed = format!("a time with its unit (ms, s, m, h, d), from {least} to {most}");
         let taken = self.text(key, &allowed, |text| notation::parse_duration(text).filter(|it| range.contains(it)));
         taken.unwrap_or(default)

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use super::notation::secret;
+use super::notation::parse_secret;
 use super::reader::Reader;
 use super::{Redis, Secret};
 
@@ -12,7 +12,7 @@ const PREFIX: &str = "1 to 64 printable ASCII characters";
 
 pub(super) fn read(r: &mut Reader) -> Redis {
     r.section("persistence.redis");
-    let server = server(r, "persistence.redis");
+    let server = read_server(r, "persistence.redis");
     let is_prefix = |text: &str| (1..=64).contains(&text.len()) && text.bytes().all(|byte| byte.is_ascii_graphic());
     let prefix = |text: &str| is_prefix(text).then(|| text.to_owned());
     let times = Duration::from_millis(100)..=Duration::from_secs(60);
@@ -24,14 +24,14 @@ pub(super) fn read(r: &mut Reader) -> Redis {
 }
 
 /// Reads the keys for the address and the login.
-pub(super) fn server(r: &mut Reader, section: &str) -> Redis {
+pub(super) fn read_server(r: &mut Reader, section: &str) -> Redis {
     let key = |name: &str| format!("{section}.{name}");
     let address = |text: &str| is_address(text).then(|| text.to_owned());
     let user = |text: &str| (!text.is_empty()).then(|| text.to_owned());
     Redis {
         address: r.text(&key("address"), ADDRESS, address).unwrap_or_else(|| "redis://127.0.0.1:6379".into()),
         user: r.text(&key("user"), "a text", user),
-        password: r.text(&key("password"), "a text", secret),
+        password: r.text(&key("password"), "a text", parse_secret),
         password_file: r.path(&key("password_file")),
         database: r.integer(&key("database"), 0, 0..=65_535),
         prefix: String::new(),
@@ -66,7 +66,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_address_is_where_the_server_is_and_nothing_else() {
+    fn address_with_extra_parts_is_refused() {
         for good in ["redis://a:1", "rediss://[::1]:6380", "redis://a", "unix:///run/redis/redis.sock"] {
             assert!(is_address(good), "{good}");
         }

@@ -4,13 +4,13 @@ use std::ops::RangeInclusive;
 
 use regex::Regex;
 
-use super::notation::{has_foreign_value, is_filter, parse_size, show_size};
+use super::notation::{format_size, has_foreign_value, is_filter, parse_size};
 use super::value::Value;
 
 /// The maximum number of tables in a list. Each table is matched against many packets.
-pub(super) const LIMIT: usize = 256;
+pub(super) const MAX_ROWS: usize = 256;
 
-const VALUES: &str = "client id and user name are %c and %u";
+const PLACEHOLDER_HINT: &str = "client id and user name are %c and %u";
 
 pub(super) struct Row<'a> {
     fields: &'a [(String, Value)],
@@ -38,13 +38,13 @@ impl<'a> Row<'a> {
         }
     }
 
-    pub(super) fn needed(&mut self, name: &'static str) -> Result<&'a str, String> {
+    pub(super) fn required(&mut self, name: &'static str) -> Result<&'a str, String> {
         self.text(name)?.ok_or_else(|| format!("{name} is missing"))
     }
 
     /// A mandatory topic filter that is the same for every client.
     pub(super) fn filter(&mut self, name: &'static str) -> Result<&'a str, String> {
-        let filter = self.filter_of_client(name)?;
+        let filter = self.filter_template(name)?;
         match filter.split('/').find(|level| matches!(*level, "%c" | "%u")) {
             Some(value) => {
                 Err(format!("{name} = \"{filter}\": {value} is not supported here: use `+`, which matches any value"))
@@ -54,10 +54,10 @@ impl<'a> Row<'a> {
     }
 
     /// A mandatory topic filter that may contain `%c` and `%u`.
-    pub(super) fn filter_of_client(&mut self, name: &'static str) -> Result<&'a str, String> {
-        let filter = self.needed(name)?;
+    pub(super) fn filter_template(&mut self, name: &'static str) -> Result<&'a str, String> {
+        let filter = self.required(name)?;
         if has_foreign_value(filter) {
-            return Err(format!("{name} = \"{filter}\": {VALUES}"));
+            return Err(format!("{name} = \"{filter}\": {PLACEHOLDER_HINT}"));
         }
         if is_filter(filter) { Ok(filter) } else { Err(format!("{name} = \"{filter}\" is not a topic filter")) }
     }
@@ -65,16 +65,16 @@ impl<'a> Row<'a> {
     /// The new topic. Each `$` must refer to a group of the pattern, because a missing group would become an empty
     /// text.
     pub(super) fn destination(&mut self, name: &'static str, pattern: &Regex) -> Result<&'a str, String> {
-        let text = self.needed(name)?;
+        let text = self.required(name)?;
         let is_there = |group: &str| match group.parse::<usize>() {
             Ok(number) => number < pattern.captures_len(),
             Err(_) => pattern.capture_names().flatten().any(|known| known == group),
         };
         let mut rest = text;
         while let Some((_, after)) = rest.split_once('$') {
-            let (group, behind) = group(after);
+            let (group, behind) = split_group(after);
             if group != "$" && !is_there(group) {
-                let why = format!("`{group}` is not a group of regex; {VALUES}, and `$$` stands for `$`");
+                let why = format!("`{group}` is not a group of regex; {PLACEHOLDER_HINT}, and `$$` stands for `$`");
                 return Err(format!("{name} = \"{text}\": {why}"));
             }
             rest = behind;
@@ -104,13 +104,13 @@ impl<'a> Row<'a> {
         };
         let fitting = bytes.and_then(|bytes| usize::try_from(bytes).ok()).filter(|bytes| range.contains(bytes));
         fitting.ok_or_else(|| {
-            let [least, most] = [range.start(), range.end()].map(|bytes| show_size(*bytes as u64));
+            let [least, most] = [range.start(), range.end()].map(|bytes| format_size(*bytes as u64));
             format!("{name} = {value}: expected a number of bytes or a size such as 64KiB, from {least} to {most}")
         })
     }
 
     /// From 0 to 2; 0 if the field is missing.
-    pub(super) fn up_to_two(&mut self, name: &'static str) -> Result<u8, String> {
+    pub(super) fn zero_to_two(&mut self, name: &'static str) -> Result<u8, String> {
         match self.get(name) {
             Some(Value::Integer(number @ 0..=2)) => Ok(u8::try_from(*number).unwrap_or(0)),
             None => Ok(0),
@@ -138,7 +138,7 @@ impl<'a> Row<'a> {
 
 /// The name of a group after a `$`, and the rest of the text. The name is `{name}`, `name`, or only digits: `$1a` is
 /// group 1 and an `a`.
-fn group(text: &str) -> (&str, &str) {
+fn split_group(text: &str) -> (&str, &str) {
     if let Some(braced) = text.strip_prefix('{').and_then(|text| text.split_once('}')) {
         return braced;
     }

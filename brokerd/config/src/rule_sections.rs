@@ -6,24 +6,24 @@ use super::Bridge;
 use super::reader::Reader;
 use super::value::Value;
 
-const SQL: &str = "SELECT or FOREACH in the SQL of EMQX";
+const SQL_HINT: &str = "SELECT or FOREACH in the SQL of EMQX";
 const ACTIONS: &str = "a list of \"TYPE:NAME\" for a bridge, \"console\", \"reject\", and tables of function and args";
 const EXAMPLES: &str = "a list of at most 32 tables of topic, payload and rows";
 
 pub(super) fn read(r: &mut Reader, bridges: &[Bridge]) -> Vec<Definition> {
     r.section("rules");
-    if let Some(key) = r.values_of("rules").into_iter().next() {
+    if let Some(key) = r.direct_keys("rules").into_iter().next() {
         let why = "a rule needs a name: write [rules.NAME], or rules.NAME.sql".to_owned();
-        r.refuse_part(&key, |key| key.matches('.').count() == 1 && key.starts_with("rules."), why);
+        r.refuse_subtree(&key, |key| key.matches('.').count() == 1 && key.starts_with("rules."), why);
     }
     let (names, sinks) = (r.names("rules"), sinks(bridges));
     if let Some(name) = names.iter().nth(MAX_RULES) {
         let why = format!("is one of {} rules; at most {MAX_RULES} are allowed", names.len());
-        r.refuse_part(&format!("rules.{name}"), |key| key.starts_with("rules."), why);
+        r.refuse_subtree(&format!("rules.{name}"), |key| key.starts_with("rules."), why);
         return Vec::new();
     }
     let knows_sinks = bridges.iter().flat_map(|bridge| &bridge.addresses).all(|address| address.is_valid());
-    names.into_iter().map(|name| rule(r, name, &sinks, knows_sinks)).collect()
+    names.into_iter().map(|name| read_rule(r, name, &sinks, knows_sinks)).collect()
 }
 
 /// The bridges, as the sinks that rules can name.
@@ -32,31 +32,31 @@ pub fn sinks(bridges: &[Bridge]) -> Sinks {
     bridges.iter().map(|bridge| (bridge.name.clone(), bridge.sink.clone())).collect()
 }
 
-fn rule(r: &mut Reader, id: String, sinks: &Sinks, knows_sinks: bool) -> Definition {
+fn read_rule(r: &mut Reader, id: String, sinks: &Sinks, knows_sinks: bool) -> Definition {
     let section = format!("rules.{id}");
     r.section(&section);
     let key = |key: &str| format!("{section}.{key}");
     let text = |text: &str| Some(text.to_owned());
     let actions = r.read(&key("actions"), ACTIONS, |entry| match &entry.value {
-        Value::List(actions) => Some(actions.iter().map(json).collect()),
+        Value::List(actions) => Some(actions.iter().map(to_json).collect()),
         _ => None,
     });
     let definition = Definition {
         name: String::new(),
-        sql: r.text(&key("sql"), SQL, text).unwrap_or_default(),
+        sql: r.text(&key("sql"), SQL_HINT, text).unwrap_or_default(),
         actions: actions.unwrap_or_default(),
         enable: r.boolean(&key("enable"), true),
         description: r.text(&key("description"), "any text", text).unwrap_or_default(),
         on_error: r.text(&key("on_error"), "a topic without wildcards", text),
         examples: r.tables(&key("examples"), EXAMPLES, |row| {
             let (topic, payload) =
-                (row.needed("topic")?.to_owned(), row.text("payload")?.unwrap_or_default().to_owned());
-            Ok(Example { topic, payload, rows: row.needed("rows")?.to_owned() })
+                (row.required("topic")?.to_owned(), row.text("payload")?.unwrap_or_default().to_owned());
+            Ok(Example { topic, payload, rows: row.required("rows")?.to_owned() })
         }),
         id,
     };
     if !r.is_set(&key("sql")) {
-        r.refuse(&key("sql"), format!("is missing: expected {SQL}"));
+        r.refuse(&key("sql"), format!("is missing: expected {SQL_HINT}"));
     } else if let Err(mistake) = Rule::compile(definition.clone(), sinks) {
         if knows_sinks || mistake.key != "actions" {
             r.refuse(&if mistake.key == "id" { section.clone() } else { key(mistake.key) }, mistake.why);
@@ -67,13 +67,13 @@ fn rule(r: &mut Reader, id: String, sinks: &Sinks, knows_sinks: bool) -> Definit
     definition
 }
 
-fn json(value: &Value) -> serde_json::Value {
+fn to_json(value: &Value) -> serde_json::Value {
     match value {
         Value::Text(text) | Value::Other(text) => text.as_str().into(),
         Value::Integer(number) => (*number).into(),
         Value::Boolean(yes) => (*yes).into(),
-        Value::List(items) => items.iter().map(json).collect(),
+        Value::List(items) => items.iter().map(to_json).collect(),
         Value::EmptyTable => serde_json::Map::new().into(),
-        Value::Table(fields) => fields.iter().map(|(name, value)| (name.clone(), json(value))).collect(),
+        Value::Table(fields) => fields.iter().map(|(name, value)| (name.clone(), to_json(value))).collect(),
     }
 }

@@ -7,9 +7,9 @@ use super::reader::Reader;
 use super::{Bind, Config, Discovery, Endpoint, Listen, Secret, discovery};
 
 /// The minimum length of `cluster.secret` in bytes. One captured datagram lets an attacker guess it offline.
-const SHORTEST_SECRET: usize = 16;
+const MIN_SECRET_LEN: usize = 16;
 /// A rotation needs two additional secrets. A third lets the next rotation begin before the first has ended.
-const MAX_ACCEPTED: usize = 3;
+const MAX_EXTRA_SECRETS: usize = 3;
 /// One responding seed is enough to join, and every attempt contacts all seeds.
 const MAX_SEEDS: usize = 64;
 const NO_SECRET: &str = "clustering needs a secret: create one with `brokerctl cluster keygen`, and set \
@@ -17,23 +17,23 @@ const NO_SECRET: &str = "clustering needs a secret: create one with `brokerctl c
 
 /// Checks the configuration, and sets values that depend on other keys.
 pub(super) fn check(reader: &mut Reader, config: &mut Config) {
-    secret(reader, config);
+    load_secret(reader, config);
     super::redis::check(reader, &mut config.persistence.redis);
     super::sql::check(reader, &mut config.persistence);
     super::external_auth::check(reader, config);
     super::authenticators::check(reader, config);
     super::authz::check(reader, &config.auth);
-    listeners(reader, config);
-    cluster(reader, config);
+    check_listeners(reader, config);
+    check_cluster(reader, config);
     super::http::check(reader, &config.http);
-    admin(reader, config);
-    addresses(reader, config);
-    session_expiry(reader, config);
+    check_admin(reader, config);
+    check_addresses(reader, config);
+    check_session_expiry(reader, config);
     super::bridge_rules::check(reader, config);
     super::sizes::check(reader, config);
 }
 
-fn secret(r: &mut Reader, config: &mut Config) {
+fn load_secret(r: &mut Reader, config: &mut Config) {
     let file = r.path("cluster.secret_file");
     if r.is_set("cluster.secret") && r.is_set("cluster.secret_file") {
         r.refuse("cluster.secret_file", "cluster.secret is set too: remove one of the two");
@@ -52,36 +52,36 @@ fn secret(r: &mut Reader, config: &mut Config) {
             Err(why) => r.refuse(key, why),
         }
     }
-    accepted(r, config, key);
+    check_extra_secrets(r, config, key);
     let Some(secret) = &config.cluster.secret else { return };
     refuse_short(r, key, secret);
 }
 
 /// Checks the additional secrets, which are in the same file or have a key of their own.
-fn accepted(r: &mut Reader, config: &Config, key: &str) {
+fn check_extra_secrets(r: &mut Reader, config: &Config, key: &str) {
     let accepted = &config.cluster.accept_secrets;
     let key = if r.is_set("cluster.accept_secrets") { "cluster.accept_secrets" } else { key };
-    if accepted.len() > MAX_ACCEPTED {
+    if accepted.len() > MAX_EXTRA_SECRETS {
         let why = "secrets are accepted besides the first, and at most 3 are allowed: remove those that no node uses";
         r.refuse(key, format!("{} {why}", accepted.len()));
     }
     if config.cluster.secret.is_none() && !accepted.is_empty() {
         r.refuse(key, NO_SECRET);
     }
-    if let Some(short) = accepted.iter().find(|secret| secret.expose().len() < SHORTEST_SECRET) {
+    if let Some(short) = accepted.iter().find(|secret| secret.expose().len() < MIN_SECRET_LEN) {
         refuse_short(r, key, short);
     }
 }
 
 fn refuse_short(r: &mut Reader, key: &str, secret: &Secret) {
     let length = secret.expose().len();
-    if length < SHORTEST_SECRET {
+    if length < MIN_SECRET_LEN {
         let why = "bytes and needs at least 16: create one with `brokerctl cluster keygen`";
         r.refuse(key, format!("the secret has {length} {why}"));
     }
 }
 
-fn listeners(r: &mut Reader, config: &Config) {
+fn check_listeners(r: &mut Reader, config: &Config) {
     if config.auth.flapping_detect.enable && !config.auth.identities {
         r.refuse("auth.flapping_detect.enable", "bans need the user database: set auth.identities = true");
     }
@@ -99,7 +99,7 @@ fn listeners(r: &mut Reader, config: &Config) {
     }
 }
 
-fn cluster(r: &mut Reader, config: &Config) {
+fn check_cluster(r: &mut Reader, config: &Config) {
     let cluster = &config.cluster;
     let has_secret = r.is_set("cluster.secret") || r.is_set("cluster.secret_file");
     if !cluster.seeds.is_empty() && !has_secret {
@@ -121,7 +121,7 @@ fn cluster(r: &mut Reader, config: &Config) {
 }
 
 /// If other machines can reach the address, both sides must authenticate.
-fn admin(r: &mut Reader, config: &Config) {
+fn check_admin(r: &mut Reader, config: &Config) {
     let Endpoint::Tcp(listen) = &config.admin.listen else {
         if config.admin.tls.is_some() {
             r.refuse(
@@ -144,7 +144,7 @@ fn admin(r: &mut Reader, config: &Config) {
 
 /// Finds two listeners with the same address. The kernel would refuse the second one, but later and without the name of
 /// the key.
-fn addresses(r: &mut Reader, config: &mut Config) {
+fn check_addresses(r: &mut Reader, config: &mut Config) {
     let mut sockets: Vec<(&Path, String)> = Vec::new();
     for (key, listener) in config.listeners.iter() {
         let Bind::Path { path, .. } = &listener.bind else { continue };
@@ -153,7 +153,7 @@ fn addresses(r: &mut Reader, config: &mut Config) {
         }
         sockets.push((path, format!("{key}.socket")));
     }
-    let taken = taken(config);
+    let taken = bound_addresses(config);
     for (at, (address, key)) in taken.iter().enumerate() {
         let other = taken[..at].iter().find(|(other, _)| other == address && address.port() != 0);
         if let Some((_, other)) = other {
@@ -163,14 +163,14 @@ fn addresses(r: &mut Reader, config: &mut Config) {
         }
     }
     // If another key names `[::1]` with this port, `localhost` is only the IPv4 address.
-    for listen in listens(config) {
+    for listen in listen_addresses(config) {
         if listen.second().is_some_and(|second| taken.iter().any(|(address, _)| *address == second)) {
             *listen = listen.alone();
         }
     }
 }
 
-fn taken(config: &Config) -> Vec<(SocketAddr, String)> {
+fn bound_addresses(config: &Config) -> Vec<(SocketAddr, String)> {
     let mut taken: Vec<(SocketAddr, String)> = Vec::new();
     if config.cluster.secret.is_some() {
         taken.push((config.cluster.bind, "cluster.bind".into()));
@@ -187,7 +187,7 @@ fn taken(config: &Config) -> Vec<(SocketAddr, String)> {
     taken
 }
 
-fn listens(config: &mut Config) -> impl Iterator<Item = &mut Listen> {
+fn listen_addresses(config: &mut Config) -> impl Iterator<Item = &mut Listen> {
     let admin = match &mut config.admin.listen {
         Endpoint::Tcp(listen) => Some(listen),
         _ => None,
@@ -200,7 +200,7 @@ fn listens(config: &mut Config) -> impl Iterator<Item = &mut Listen> {
 }
 
 /// If the limit is below the default expiry, it lowers the default. If the operator has set both, they must agree.
-fn session_expiry(r: &mut Reader, config: &mut Config) {
+fn check_session_expiry(r: &mut Reader, config: &mut Config) {
     let mqtt = &mut config.mqtt;
     if mqtt.session_expiry <= mqtt.max_session_expiry {
         return;

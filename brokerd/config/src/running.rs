@@ -5,9 +5,9 @@ use std::path::PathBuf;
 
 use super::effect::{self, Effect};
 use super::layers::{self, Entries};
-use super::reader::shown;
+use super::reader::redacted;
 use super::value::Value;
-use super::{Config, Problem, Setting, Sources, checked, resolve_entries, settings};
+use super::{Config, Problem, Setting, Sources, into_result, resolve_entries, settings};
 
 /// The values that a node uses. After a reload, those that need a restart may differ from the file.
 #[derive(Clone, Debug)]
@@ -52,7 +52,7 @@ impl Running {
     /// Like [`super::settings`], with the values in force.
     #[must_use]
     pub fn settings(&self) -> Vec<Setting> {
-        settings::of(self.entries.clone())
+        settings::with_defaults(self.entries.clone())
     }
 
     /// The secret files that a node reloads when they change: those of auth backends, tokens and API keys. Bridges and
@@ -60,9 +60,9 @@ impl Running {
     #[doc(hidden)]
     #[must_use]
     pub fn secret_files(&self) -> Vec<PathBuf> {
-        const ENDINGS: [&str; 5] = ["_file", ".tls_ca", ".tls_certificate", ".tls_key", ".jwt.keys"];
+        const SUFFIXES: [&str; 5] = ["_file", ".tls_ca", ".tls_certificate", ".tls_key", ".jwt.keys"];
         let is_of_source = |key: &str| key.starts_with("auth") && key.matches('.').count() == 2;
-        self.paths(|key| key == "http.api_key_file" || is_of_source(key) && ENDINGS.iter().any(|it| key.ends_with(it)))
+        self.paths(|key| key == "http.api_key_file" || is_of_source(key) && SUFFIXES.iter().any(|it| key.ends_with(it)))
     }
 
     /// The other files that only a reload reads.
@@ -88,7 +88,7 @@ impl Running {
         let given = layers::merge(sources, &mut Vec::new());
         let toggles_cluster = self.config.cluster.secret.is_some() != after_restart.cluster.secret.is_some();
         let starts_http = self.config.http.listen.is_none() && after_restart.http.listen.is_some();
-        let effect_of = |key: &str| match effect::of(key) {
+        let effect_of = |key: &str| match effect::for_key(key) {
             _ if starts_http && key.starts_with("http.") => Effect::Live,
             Some(Effect::Live) if !(toggles_cluster && effect::SECRETS.contains(&key)) => Effect::Live,
             _ => Effect::Restart,
@@ -104,16 +104,16 @@ impl Running {
             }
             let effect = effect_of(key);
             if effect == Effect::Restart {
-                self.put_back(key, &mut entries);
-                if self.means_the_same(key, &given, sources, &after_restart) {
+                self.restore_entry(key, &mut entries);
+                if self.is_equivalent(key, &given, sources, &after_restart) {
                     continue;
                 }
             }
-            let [old, new] = [old, new].map(|entry| entry.map(|entry| without_webhook_path(key, shown(key, entry))));
+            let [old, new] = [old, new].map(|entry| entry.map(|entry| without_webhook_path(key, redacted(key, entry))));
             changes.push(Change { key: key.clone(), old, new, effect });
         }
         let config = self.resolve_next(entries.clone(), sources)?;
-        for change in self.unnamed_changes(&after_restart) {
+        for change in self.implicit_changes(&after_restart) {
             if changes.iter().all(|known| known.key != change.key) {
                 changes.push(change);
             }
@@ -122,7 +122,7 @@ impl Running {
         Ok(Plan { next: Self { config, entries }, after_restart, changes })
     }
 
-    fn put_back(&self, key: &str, entries: &mut Entries) {
+    fn restore_entry(&self, key: &str, entries: &mut Entries) {
         match self.entries.get(key) {
             Some(entry) => entries.insert(key.to_owned(), entry.clone()),
             None => entries.remove(key),
@@ -130,11 +130,11 @@ impl Running {
     }
 
     /// Whether only the notation of a key has changed, as from `60s` to `1m`. That is no reason for a restart.
-    fn means_the_same(&self, key: &str, given: &Entries, sources: &Sources, config: &Config) -> bool {
+    fn is_equivalent(&self, key: &str, given: &Entries, sources: &Sources, config: &Config) -> bool {
         let mut entries = given.clone();
-        self.put_back(key, &mut entries);
+        self.restore_entry(key, &mut entries);
         let (with_old, reader) = resolve_entries(entries, Vec::new(), sources);
-        checked(with_old, reader).is_ok_and(|old| Config { warnings: config.warnings.clone(), ..old } == *config)
+        into_result(with_old, reader).is_ok_and(|old| Config { warnings: config.warnings.clone(), ..old } == *config)
     }
 
     fn resolve_next(&self, entries: Entries, sources: &Sources) -> Result<Config, Vec<Problem>> {
@@ -154,7 +154,7 @@ impl Running {
     }
 
     /// Changes that no key shows: added or removed listeners with a default address.
-    fn unnamed_changes(&self, new: &Config) -> Vec<Change> {
+    fn implicit_changes(&self, new: &Config) -> Vec<Change> {
         let (old, mut changes) = (&self.config, Vec::new());
         for (section, listener) in old.listeners.iter().chain(new.listeners.iter()) {
             let bind = |of: &Config| Some(format!("\"{}\"", of.listeners.get(listener.kind, &listener.name)?.bind));

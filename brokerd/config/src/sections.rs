@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use super::listen::Listen;
-use super::notation::{address, is_name, is_path, loopback, parse_duration, secret, seed_address};
+use super::notation::{is_name, is_path, loopback, parse_address, parse_duration, parse_secret, seed_address};
 use super::reader::Reader;
 use super::{
     Admin, Auth, AutoSubscribe, Backend, Cluster, Commit, Config, DefaultPriority, DenyAction, Disk, Endpoint,
@@ -20,12 +20,12 @@ const TIB: usize = 1 << 40;
 /// An upper bound that fits every table, and does not overflow when multiplied by the size of a row.
 const BILLION: usize = 1_000_000_000;
 /// The largest Remaining Length, 268,435,455, with its four bytes and the first byte [MQTT-2.1.4].
-const LARGEST_PACKET: u32 = 268_435_460;
+const MAX_PACKET_SIZE: u32 = 268_435_460;
 
 const ADDRESS: &str = "an IP address (or localhost) and a port, as in 127.0.0.1:1883; port 0 lets the kernel choose";
-const REFERENCE: &str = "a text of 1 to 1024 bytes without blanks, as in b1.example.org:1883";
-const WAIT: &str = "a time with its unit (ms, s, m, h, d), from 0s to 1h";
-const NAME: &str = "1 to 64 characters of A-Z a-z 0-9 . _ @ -";
+const REFERENCE_HINT: &str = "a text of 1 to 1024 bytes without blanks, as in b1.example.org:1883";
+const WAIT_HINT: &str = "a time with its unit (ms, s, m, h, d), from 0s to 1h";
+const NAME_HINT: &str = "1 to 64 characters of A-Z a-z 0-9 . _ @ -";
 
 const fn ms(millis: u64) -> Duration {
     Duration::from_millis(millis)
@@ -42,23 +42,23 @@ pub(super) fn read(reader: &mut Reader, sources: &Sources) -> Config {
         reader.section(section);
     }
     let mut config = Config {
-        node: node(reader, sources),
+        node: read_node(reader, sources),
         listeners: listeners::read(reader),
-        auth: auth(reader),
-        mqtt: mqtt(reader),
-        persistence: persistence(reader),
-        rewrite: rewrite(reader),
-        auto_subscribe: auto_subscribe(reader),
-        queue_priority: queue_priority(reader),
+        auth: read_auth(reader),
+        mqtt: read_mqtt(reader),
+        persistence: read_persistence(reader),
+        rewrite: read_rewrite(reader),
+        auto_subscribe: read_auto_subscribe(reader),
+        queue_priority: read_queue_priority(reader),
         queues: super::client_queues::read(reader),
         bridges: super::bridges::read(reader),
         rules: Vec::new(),
-        sys: sys(reader),
-        cluster: cluster(reader),
-        admin: admin(reader),
-        health: health(reader),
+        sys: read_sys(reader),
+        cluster: read_cluster(reader),
+        admin: read_admin(reader),
+        health: read_health(reader),
         http: super::http::read(reader),
-        log: log(reader),
+        log: read_log(reader),
         otel: super::otel::read(reader, sources),
         warnings: Vec::new(),
     };
@@ -67,7 +67,7 @@ pub(super) fn read(reader: &mut Reader, sources: &Sources) -> Config {
 }
 
 /// Returns the hint for a key of another version or broker.
-pub(super) fn reserved(key: &str) -> Option<&'static str> {
+pub(super) fn foreign_key_hint(key: &str) -> Option<&'static str> {
     let mut levels = key.split('.');
     match (levels.next()?, levels.next()?) {
         ("listeners", "tcp" | "tls" | "ws" | "wss" | "unix") => None,
@@ -75,7 +75,7 @@ pub(super) fn reserved(key: &str) -> Option<&'static str> {
         ("listeners", _) => {
             Some("the kinds of listeners are tcp, tls, ws, wss and unix, as in listeners.tcp.default.bind")
         }
-        ("bridges", _) => super::bridges::translate(levels.next()?),
+        ("bridges", _) => super::bridges::mosquitto_hint(levels.next()?),
         ("cluster", "discovery") => Some("discovery takes a single word, as in cluster.discovery = \"dns\""),
         ("authz", _) if matches!(levels.next(), Some("on_down" | "cache_for")) => {
             Some("this key applies to all sources of permissions: move it to [authz]")
@@ -85,11 +85,14 @@ pub(super) fn reserved(key: &str) -> Option<&'static str> {
     }
 }
 
-fn node(r: &mut Reader, sources: &Sources) -> Node {
-    let given = r.text("node.name", NAME, |text| is_name(text).then(|| text.to_owned()));
+fn read_node(r: &mut Reader, sources: &Sources) -> Node {
+    let given = r.text("node.name", NAME_HINT, |text| is_name(text).then(|| text.to_owned()));
     let name = given.unwrap_or_else(|| sources.machine.host_name.clone());
     if !r.is_set("node.name") && !is_name(&name) {
-        r.refuse("node.name", format!("the host name \"{name}\" is not a valid node name; set node.name to {NAME}"));
+        r.refuse(
+            "node.name",
+            format!("the host name \"{name}\" is not a valid node name; set node.name to {NAME_HINT}"),
+        );
     }
     let data_dir = r.path("node.data_dir").or_else(|| {
         let default = default_data_dir(sources, &name);
@@ -108,11 +111,11 @@ fn node(r: &mut Reader, sources: &Sources) -> Node {
         worker_queue: r.size("node.worker_queue", 64 * MIB, 64 * KIB..=4 * GIB),
         max_memory: r.is_set("node.max_memory").then_some(max_memory),
         server_reference: r
-            .text("node.server_reference", REFERENCE, |text| is_reference(text).then(|| text.to_owned())),
-        zone: r.text("node.zone", ZONE, |text| is_zone(text).then(|| text.to_owned())).unwrap_or_default(),
+            .text("node.server_reference", REFERENCE_HINT, |text| is_reference(text).then(|| text.to_owned())),
+        zone: r.text("node.zone", ZONE_HINT, |text| is_zone(text).then(|| text.to_owned())).unwrap_or_default(),
         drain_rate: r.integer("node.drain_rate", 500, 1..=1_000_000),
-        drain_wait: r.text("node.drain_wait", WAIT, wait).unwrap_or(secs(5)),
-        drain_on_stop: r.text("node.drain_on_stop", WAIT, wait).unwrap_or(secs(5)),
+        drain_wait: r.text("node.drain_wait", WAIT_HINT, parse_wait).unwrap_or(secs(5)),
+        drain_on_stop: r.text("node.drain_on_stop", WAIT_HINT, parse_wait).unwrap_or(secs(5)),
         reload_on_change: r.boolean("node.reload_on_change", false),
     }
 }
@@ -122,7 +125,7 @@ fn is_reference(text: &str) -> bool {
     (1..=1024).contains(&text.len()) && !text.chars().any(|c| c.is_whitespace() || c.is_control())
 }
 
-fn wait(text: &str) -> Option<Duration> {
+fn parse_wait(text: &str) -> Option<Duration> {
     parse_duration(text).filter(|it| *it <= secs(3600))
 }
 
@@ -136,14 +139,14 @@ fn default_data_dir(sources: &Sources, name: &str) -> Option<PathBuf> {
     Some(state.or_else(home)?.join("brokerd").join(name))
 }
 
-fn auth(r: &mut Reader) -> Auth {
+fn read_auth(r: &mut Reader) -> Auth {
     let hash_queue = r.integer("auth.hash_queue", 1000, 0..=1_000_000);
-    let [http, postgres, mysql, redis] = super::external_auth::logins(r, hash_queue);
+    let [http, postgres, mysql, redis] = super::external_auth::read_logins(r, hash_queue);
     Auth {
         password_file: r.path("auth.password_file"),
         identities: r.boolean("auth.identities", false),
         sources: super::authenticators::read(r, "auth.sources"),
-        jwt: super::external_auth::jwt(r),
+        jwt: super::external_auth::read_jwt(r),
         http,
         postgres,
         mysql,
@@ -167,7 +170,7 @@ fn auth(r: &mut Reader) -> Auth {
 
 const SHARED_STRATEGIES: &str = "round_robin, random, sticky, local, hash_clientid or hash_topic";
 
-fn mqtt(r: &mut Reader) -> Mqtt {
+fn read_mqtt(r: &mut Reader) -> Mqtt {
     let deny_action = |text: &str| match text {
         "ignore" => Some(DenyAction::Ignore),
         "disconnect" => Some(DenyAction::Disconnect),
@@ -183,8 +186,8 @@ fn mqtt(r: &mut Reader) -> Mqtt {
         _ => None,
     };
     Mqtt {
-        max_packet_size: r.size("mqtt.max_packet_size", 1 << 20, 256..=LARGEST_PACKET),
-        max_connect_size: r.size("mqtt.max_connect_size", 256 * 1024, 256..=LARGEST_PACKET),
+        max_packet_size: r.size("mqtt.max_packet_size", 1 << 20, 256..=MAX_PACKET_SIZE),
+        max_connect_size: r.size("mqtt.max_connect_size", 256 * 1024, 256..=MAX_PACKET_SIZE),
         max_partial_bytes: r.size("mqtt.max_partial_bytes", 256 * MIB, MIB..=TIB),
         connect_timeout: r.duration("mqtt.connect_timeout", secs(10), ms(100)..=secs(3600)),
         receive_maximum: r.integer("mqtt.receive_maximum", 1000, 1..=u16::MAX),
@@ -225,7 +228,7 @@ fn mqtt(r: &mut Reader) -> Mqtt {
     }
 }
 
-fn persistence(r: &mut Reader) -> Persistence {
+fn read_persistence(r: &mut Reader) -> Persistence {
     let policy = |text: &str| match text {
         "drop_oldest" => Some(WhenFull::DropOldest),
         "drop_newest" => Some(WhenFull::DropNewest),
@@ -286,10 +289,10 @@ fn persistence(r: &mut Reader) -> Persistence {
     }
 }
 
-fn rewrite(r: &mut Reader) -> Vec<Rewrite> {
+fn read_rewrite(r: &mut Reader) -> Vec<Rewrite> {
     let allowed = "a list of at most 256 tables of action (publish, subscribe or all), source, regex and destination";
     r.tables("rewrite", allowed, |row| {
-        let action = match row.needed("action")? {
+        let action = match row.required("action")? {
             "publish" => RewriteAction::Publish,
             "subscribe" => RewriteAction::Subscribe,
             "all" => RewriteAction::All,
@@ -306,46 +309,46 @@ fn rewrite(r: &mut Reader) -> Vec<Rewrite> {
     })
 }
 
-fn auto_subscribe(r: &mut Reader) -> Vec<AutoSubscribe> {
+fn read_auto_subscribe(r: &mut Reader) -> Vec<AutoSubscribe> {
     let allowed = "a list of at most 256 tables of topic, qos, no_local, retain_as_published and retain_handling";
     r.tables("auto_subscribe", allowed, |row| {
         Ok(AutoSubscribe {
-            topic: row.filter_of_client("topic")?.to_owned(),
-            qos: row.up_to_two("qos")?,
+            topic: row.filter_template("topic")?.to_owned(),
+            qos: row.zero_to_two("qos")?,
             no_local: row.boolean("no_local")?,
             retain_as_published: row.boolean("retain_as_published")?,
-            retain_handling: row.up_to_two("retain_handling")?,
+            retain_handling: row.zero_to_two("retain_handling")?,
         })
     })
 }
 
-fn queue_priority(r: &mut Reader) -> Vec<QueuePriority> {
+fn read_queue_priority(r: &mut Reader) -> Vec<QueuePriority> {
     r.tables("queue_priority", "a list of at most 256 tables of topic and priority", |row| {
         Ok(QueuePriority { topic: row.filter("topic")?.to_owned(), priority: row.priority("priority")? })
     })
 }
 
-fn sys(r: &mut Reader) -> Sys {
+fn read_sys(r: &mut Reader) -> Sys {
     let allowed = "0s, or a time with its unit (ms, s, m, h, d), from 100ms to 1d";
     let fits = |it: &Duration| it.is_zero() || (ms(100)..=secs(86_400)).contains(it);
     Sys { interval: r.text("sys.interval", allowed, |text| parse_duration(text).filter(fits)).unwrap_or(secs(60)) }
 }
 
-fn cluster(r: &mut Reader) -> Cluster {
+fn read_cluster(r: &mut Reader) -> Cluster {
     let longest_wait = secs(60);
     let seed = "a list of HOST:PORT or HOST, as in [\"10.0.0.1:7946\", \"10.0.0.2\"]";
     let peer_address = "an IP address that peers can reach and a port, as in 10.0.0.1:7946";
     let reachable = |it: &SocketAddr| it.port() != 0 && !it.ip().is_unspecified();
     Cluster {
         name: r
-            .text("cluster.name", NAME, |text| is_name(text).then(|| text.to_owned()))
+            .text("cluster.name", NAME_HINT, |text| is_name(text).then(|| text.to_owned()))
             .unwrap_or_else(|| "brokerd".into()),
-        bind: r.text("cluster.bind", ADDRESS, address).unwrap_or(loopback(7946)),
-        advertise: r.text("cluster.advertise", peer_address, |text| address(text).filter(reachable)),
+        bind: r.text("cluster.bind", ADDRESS, parse_address).unwrap_or(loopback(7946)),
+        advertise: r.text("cluster.advertise", peer_address, |text| parse_address(text).filter(reachable)),
         seeds: r.list("cluster.seeds", seed, seed_address),
         discovery: discovery::read(r),
-        secret: r.text("cluster.secret", "a text of 16 bytes or more", secret),
-        accept_secrets: r.list("cluster.accept_secrets", "a list of at most 3 texts of 16 bytes or more", secret),
+        secret: r.text("cluster.secret", "a text of 16 bytes or more", parse_secret),
+        accept_secrets: r.list("cluster.accept_secrets", "a list of at most 3 texts of 16 bytes or more", parse_secret),
         protocol: r.integer("cluster.protocol", 3, 1..=3),
         subscribe_timeout: r.duration("cluster.subscribe_timeout", ms(2_500), ms(1)..=longest_wait),
         claim_timeout: r.duration("cluster.claim_timeout", ms(2_000), ms(1)..=longest_wait),
@@ -366,7 +369,7 @@ fn cluster(r: &mut Reader) -> Cluster {
     }
 }
 
-fn admin(r: &mut Reader) -> Admin {
+fn read_admin(r: &mut Reader) -> Admin {
     let allowed = "auto, unix:PATH (of at most 107 bytes), or an IP address (or localhost) and a port";
     let parse = |text: &str| match text.strip_prefix("unix:") {
         // `sockaddr_un` holds 108 bytes, including the final zero.
@@ -375,14 +378,14 @@ fn admin(r: &mut Reader) -> Admin {
         None => Listen::parse(text).map(Endpoint::Tcp),
     };
     let listen = r.text("admin.listen", allowed, parse).unwrap_or(Endpoint::Auto);
-    Admin { listen, tls: super::own_tls::read(r, "admin") }
+    Admin { listen, tls: super::server_tls::read(r, "admin") }
 }
 
-fn health(r: &mut Reader) -> Health {
+fn read_health(r: &mut Reader) -> Health {
     Health { listen: r.text("health.listen", ADDRESS, Listen::parse) }
 }
 
-fn log(r: &mut Reader) -> Log {
+fn read_log(r: &mut Reader) -> Log {
     let parse = |text: &str| is_log_filter(text).then(|| text.to_owned());
     let format = |text: &str| match text {
         "text" => Some(LogFormat::Text),
@@ -395,7 +398,7 @@ fn log(r: &mut Reader) -> Log {
     }
 }
 
-const ZONE: &str = "a text of at most 63 bytes without blanks, as in eu-west-1a";
+const ZONE_HINT: &str = "a text of at most 63 bytes without blanks, as in eu-west-1a";
 
 /// Kubernetes passes an empty text if a machine has no zone.
 fn is_zone(text: &str) -> bool {

@@ -3,12 +3,12 @@
 use std::path::PathBuf;
 
 use super::layers::{self, Entries};
-use super::reader::shown;
+use super::reader::redacted;
 use super::value::Value;
 use super::{FileText, Source, Sources};
 
 /// Contains every default. The test `reference.rs` compares it with the code.
-const REFERENCE: &str = include_str!("../../../config/brokerd.toml");
+const REFERENCE_FILE: &str = include_str!("../../../config/brokerd.toml");
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Setting {
@@ -23,17 +23,17 @@ pub struct Setting {
 #[must_use]
 pub fn settings(sources: &Sources) -> Vec<Setting> {
     // Startup has already reported all problems of these sources.
-    of(layers::merge(sources, &mut Vec::new()))
+    with_defaults(layers::merge(sources, &mut Vec::new()))
 }
 
 pub(super) fn defaults() -> Entries {
-    let reference = FileText { path: PathBuf::new(), text: REFERENCE.to_owned() };
+    let reference = FileText { path: PathBuf::new(), text: REFERENCE_FILE.to_owned() };
     let mut all = layers::merge(&Sources { file: Some(reference), ..Sources::default() }, &mut Vec::new());
     all.values_mut().for_each(|entry| entry.source = Source::Default);
     all
 }
 
-pub(super) fn of(given: Entries) -> Vec<Setting> {
+pub(super) fn with_defaults(given: Entries) -> Vec<Setting> {
     let mut all = defaults();
     // The listener of the reference file exists only if no other is configured.
     let is_listener = |key: &String| key.starts_with("listeners.");
@@ -61,7 +61,7 @@ fn rows(entries: &Entries) -> Vec<Setting> {
     let is_value = |(_, entry): &(&String, &layers::Entry)| entry.value != Value::EmptyTable;
     let row = |(key, entry): (&String, &layers::Entry)| Setting {
         key: key.clone(),
-        value: shown(key, entry),
+        value: redacted(key, entry),
         source: entry.source.to_string(),
     };
     entries.iter().filter(is_value).map(row).collect()

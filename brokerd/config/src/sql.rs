@@ -3,20 +3,20 @@
 use std::net::IpAddr;
 use std::time::Duration;
 
-use super::notation::{is_path, secret};
+use super::notation::{is_path, parse_secret};
 use super::reader::Reader;
 use super::{BridgeAddress, Persistence, Secret, SqlServer, SqlTls, Target, bridge_address};
 
 const ADDRESS: &str = "HOST:PORT, or the path of a Unix socket";
 const POSTGRES_ADDRESS: &str = "postgres://HOST/DATABASE, HOST:PORT, or the path of a Unix socket";
 const SYSTEM_CA: &str = "/etc/ssl/certs/ca-certificates.crt";
-const NAME: &str = "1 to 63 printable ASCII characters";
-const TLS: &str = "auto, on or off";
+const NAME_HINT: &str = "1 to 63 printable ASCII characters";
+const TLS_HINT: &str = "auto, on or off";
 
 /// `section` is `persistence.postgres` or `persistence.mysql`.
 pub(super) fn read(r: &mut Reader, section: &'static str, port: u16) -> SqlServer {
     r.section(section);
-    let (server, key) = (server(r, section, port), |name: &str| format!("{section}.{name}"));
+    let (server, key) = (read_server(r, section, port), |name: &str| format!("{section}.{name}"));
     let (shortest, longest) = (Duration::from_millis(100), Duration::from_secs(60));
     SqlServer {
         readers: r.integer(&key("readers"), server.readers, 1..=64),
@@ -26,7 +26,7 @@ pub(super) fn read(r: &mut Reader, section: &'static str, port: u16) -> SqlServe
 }
 
 /// Reads the keys for the address and the login.
-pub(super) fn server(r: &mut Reader, section: &str, port: u16) -> SqlServer {
+pub(super) fn read_server(r: &mut Reader, section: &str, port: u16) -> SqlServer {
     let key = |name: &str| format!("{section}.{name}");
     let takes_url = section.ends_with(".postgres");
     let is_url = |text: &str| takes_url && bridge_address::is_postgres(text);
@@ -42,11 +42,11 @@ pub(super) fn server(r: &mut Reader, section: &str, port: u16) -> SqlServer {
     };
     let server = SqlServer {
         address: r.text(&key("address"), allowed, address).unwrap_or_else(|| format!("127.0.0.1:{port}")),
-        database: r.text(&key("database"), NAME, name).unwrap_or_else(|| "brokerd".into()),
-        user: r.text(&key("user"), NAME, name).unwrap_or_else(|| "brokerd".into()),
-        password: r.text(&key("password"), "a text", secret),
+        database: r.text(&key("database"), NAME_HINT, name).unwrap_or_else(|| "brokerd".into()),
+        user: r.text(&key("user"), NAME_HINT, name).unwrap_or_else(|| "brokerd".into()),
+        password: r.text(&key("password"), "a text", parse_secret),
         password_file: r.path(&key("password_file")),
-        tls: r.text(&key("tls"), TLS, tls).unwrap_or(SqlTls::Auto),
+        tls: r.text(&key("tls"), TLS_HINT, tls).unwrap_or(SqlTls::Auto),
         tls_ca: r.path(&key("tls_ca")).unwrap_or_else(|| SYSTEM_CA.into()),
         readers: 3,
         timeout: Duration::from_secs(5),
@@ -115,11 +115,11 @@ impl SqlServer {
         match self.tls {
             SqlTls::On => true,
             SqlTls::Off => false,
-            SqlTls::Auto => !self.is_here(),
+            SqlTls::Auto => !self.is_local(),
         }
     }
 
-    fn is_here(&self) -> bool {
+    fn is_local(&self) -> bool {
         let host = self.address.rsplit_once(':').map_or(&*self.address, |(host, _)| host);
         let ip = host.trim_start_matches('[').trim_end_matches(']').parse::<IpAddr>();
         self.address.starts_with('/') || host == "localhost" || ip.is_ok_and(|ip| ip.is_loopback())
@@ -133,7 +133,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_address_is_where_the_server_is_and_nothing_else() {
+    fn address_with_extra_parts_is_refused() {
         for good in ["db:5432", "10.0.0.1:3306", "[::1]:5432", "/run/mysqld/mysqld.sock"] {
             assert!(is_address(good), "{good}");
         }

@@ -7,7 +7,7 @@ use toml::de::DeValue;
 const QUOTES: [char; 10] = ['“', '”', '„', '‟', '«', '»', '‘', '’', '‚', '`'];
 
 /// Detects a file in another format, and returns the line that reveals it. One error then replaces one per line.
-pub(super) fn of_another_program(text: &str) -> Option<(usize, String)> {
+pub(super) fn detect_foreign_format(text: &str) -> Option<(usize, String)> {
     let lines = || files::lines(text).filter(|(_, line)| !line.starts_with("//"));
     let (first, line) = lines().next()?;
     let is_section =
@@ -38,7 +38,7 @@ pub(super) fn of_another_program(text: &str) -> Option<(usize, String)> {
 pub(super) fn explain(line: &str) -> Option<(&str, String)> {
     let line = line.trim_matches([' ', '\t']);
     if line.starts_with([';', '/']) {
-        return Some(("syntax", COMMENT.into()));
+        return Some(("syntax", COMMENT_HINT.into()));
     }
     if ["<<<<<<<", "=======", ">>>>>>>"].iter().any(|mark| line.starts_with(mark)) {
         return Some(("syntax", "the line is a git conflict marker: resolve the conflict".into()));
@@ -49,22 +49,22 @@ pub(super) fn explain(line: &str) -> Option<(&str, String)> {
     if let Some(what) = files::hidden(&outside_of_quotes) {
         return Some((named, format!("the line contains {what}: retype the line")));
     }
-    let Some(value) = value else { return another_notation(line) };
+    let Some(value) = value else { return explain_foreign_line(line) };
     if !is_key(key) {
         return None;
     }
     let value = value.split(" #").next().unwrap_or_default().trim();
-    Some((key, about_value(key, value)?))
+    Some((key, explain_value(key, value)?))
 }
 
-const COMMENT: &str = "a comment begins with #";
+const COMMENT_HINT: &str = "a comment begins with #";
 
 fn is_key(text: &str) -> bool {
     !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"._-".contains(&byte))
 }
 
 /// Recognises `key: value`, `key value`, `section:`, and Markdown around a file.
-fn another_notation(line: &str) -> Option<(&str, String)> {
+fn explain_foreign_line(line: &str) -> Option<(&str, String)> {
     if line.starts_with("```") {
         return Some(("syntax", "the line is Markdown: delete it".into()));
     }
@@ -80,7 +80,7 @@ fn another_notation(line: &str) -> Option<(&str, String)> {
     is_meant.then(|| (key, format!("the line is not TOML: {how}")))
 }
 
-fn about_value(key: &str, value: &str) -> Option<String> {
+fn explain_value(key: &str, value: &str) -> Option<String> {
     if let Some(quote) = value.chars().next().filter(|first| QUOTES.contains(first)) {
         return Some(format!("`{quote}` is not a valid quote: put text between \" and \""));
     }
@@ -93,7 +93,7 @@ fn about_value(key: &str, value: &str) -> Option<String> {
     if value.starts_with('"')
         && value.rsplit('"').next().is_some_and(|behind| behind.trim_start().starts_with([';', '/']))
     {
-        return Some(COMMENT.into());
+        return Some(COMMENT_HINT.into());
     }
     if ["yes", "no", "on", "off", "true", "false"].iter().any(|word| value.eq_ignore_ascii_case(word)) {
         return Some("write true or false".into());
@@ -111,7 +111,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_line_of_another_notation_is_explained_without_its_value() {
+    fn syntax_hint_hides_the_value() {
         for (line, key, wanted) in [
             ("bind = 127.0.0.1:1883", "bind", "in quotes, as in bind = \"...\""),
             ("  secret=hunter2  # mine", "secret", "in quotes"),
@@ -136,7 +136,7 @@ mod tests {
     }
 
     #[test]
-    fn a_file_of_another_program_is_named_once() {
+    fn foreign_file_format_is_detected() {
         for (text, line, wanted) in [
             ("# mosquitto\nlistener 1883\nallow_anonymous true\n", 2, "mosquitto"),
             ("node {\n  name = \"emqx@127.0.0.1\"\n}\n", 1, "EMQX"),
@@ -144,16 +144,16 @@ mod tests {
             ("\n{ \"node\": {} }\n", 2, "JSON"),
             ("<!DOCTYPE html>\n", 1, "HTML"),
         ] {
-            let told = of_another_program(text);
+            let told = detect_foreign_format(text);
             assert!(told.as_ref().is_some_and(|(at, what)| *at == line && what.contains(wanted)), "{text}: {told:?}");
         }
         for text in ["", "[node\n", "name b1\n", "[node]\nname: b1\nx {\n", "name = b1\nbind 1883\n", "a b\n```\n"] {
-            assert_eq!(of_another_program(text), None, "{text}");
+            assert_eq!(detect_foreign_format(text), None, "{text}");
         }
     }
 
     #[test]
-    fn where_the_parser_knows_better_nothing_is_said() {
+    fn other_errors_are_left_to_the_parser() {
         for line in ["[node", "x", "a = 1 2", "  \"a:1\"", "  10.0.0.1:7946,", "max = 5", "a b = 1"] {
             assert_eq!(explain(line), None, "{line}");
         }

@@ -15,34 +15,34 @@ mod renamed;
 mod running;
 mod secrets;
 
-fn machine() -> Sources {
+fn base_sources() -> Sources {
     let environment = vec![("HOME".into(), "/home/ann".into())];
     Sources { environment, machine: Machine { host_name: "pump-7".into(), root: false }, ..Sources::default() }
 }
 
 fn with_file(text: &str) -> Sources {
-    Sources { file: Some(FileText { path: "b.toml".into(), text: text.into() }), ..machine() }
+    Sources { file: Some(FileText { path: "b.toml".into(), text: text.into() }), ..base_sources() }
 }
 
 fn with_set(assignments: &[&str]) -> Sources {
-    Sources { set: assignments.iter().map(ToString::to_string).collect(), ..machine() }
+    Sources { set: assignments.iter().map(ToString::to_string).collect(), ..base_sources() }
 }
 
 fn with_variables(variables: &[(&str, &str)]) -> Sources {
-    let mut sources = machine();
+    let mut sources = base_sources();
     sources.environment.extend(variables.iter().map(|(name, value)| (name.into(), value.into())));
     sources
 }
 
-fn accepted(sources: &Sources) -> Config {
-    load(sources).unwrap_or_else(|problems| panic!("refused:\n{}", lines(&problems)))
+fn load_ok(sources: &Sources) -> Config {
+    load(sources).unwrap_or_else(|problems| panic!("refused:\n{}", format_problems(&problems)))
 }
 
-fn refused(sources: &Sources) -> String {
-    lines(&load(sources).expect_err("accepted"))
+fn load_err(sources: &Sources) -> String {
+    format_problems(&load(sources).expect_err("accepted"))
 }
 
-fn lines(problems: &[super::Problem]) -> String {
+fn format_problems(problems: &[super::Problem]) -> String {
     problems.iter().map(ToString::to_string).collect::<Vec<_>>().join("\n")
 }
 
@@ -51,8 +51,8 @@ fn binds(config: &Config) -> Vec<String> {
 }
 
 #[test]
-fn nothing_given_is_a_loopback_broker_named_after_the_host() {
-    let config = accepted(&machine());
+fn defaults_use_loopback_and_host_name() {
+    let config = load_ok(&base_sources());
     assert_eq!(config.node.name, "pump-7");
     assert_eq!(config.node.data_dir, PathBuf::from("/home/ann/.local/state/brokerd/pump-7"));
     assert_eq!(binds(&config), ["listeners.tcp.default 127.0.0.1:1883"]);
@@ -63,14 +63,14 @@ fn nothing_given_is_a_loopback_broker_named_after_the_host() {
 #[test]
 fn the_data_directory_follows_root_then_xdg_then_home() {
     let mut sources = with_variables(&[("XDG_STATE_HOME", "/state")]);
-    assert_eq!(accepted(&sources).node.data_dir, PathBuf::from("/state/brokerd/pump-7"));
+    assert_eq!(load_ok(&sources).node.data_dir, PathBuf::from("/state/brokerd/pump-7"));
     sources.environment.push(("XDG_STATE_HOME".into(), "relative".into()));
     sources.environment.remove(1);
-    assert_eq!(accepted(&sources).node.data_dir, PathBuf::from("/home/ann/.local/state/brokerd/pump-7"));
+    assert_eq!(load_ok(&sources).node.data_dir, PathBuf::from("/home/ann/.local/state/brokerd/pump-7"));
     sources.machine.root = true;
-    assert_eq!(accepted(&sources).node.data_dir, PathBuf::from("/var/lib/brokerd/pump-7"));
+    assert_eq!(load_ok(&sources).node.data_dir, PathBuf::from("/var/lib/brokerd/pump-7"));
     sources.node_name = Some("b2".into());
-    assert_eq!(accepted(&sources).node.data_dir, PathBuf::from("/var/lib/brokerd/b2"));
+    assert_eq!(load_ok(&sources).node.data_dir, PathBuf::from("/var/lib/brokerd/b2"));
 }
 
 #[test]
@@ -81,22 +81,22 @@ fn later_layers_win_key_by_key() {
     sources.environment.push(("BROKERD_MQTT__MAX_TOPIC_LEVELS".into(), "2".into()));
     sources.set = vec!["mqtt.max_topic_levels=3".into(), "node.name=s".into(), "mqtt.max_topic_levels=4".into()];
     sources.node_name = Some("flag".into());
-    let config = accepted(&sources);
+    let config = load_ok(&sources);
     assert_eq!((config.mqtt.max_inflight, config.mqtt.receive_maximum, config.mqtt.max_topic_levels), (1, 2, 4));
     assert_eq!(config.node.name, "flag");
 }
 
 #[test]
-fn a_listener_is_made_or_moved_by_set_and_by_the_environment() {
-    let moved = accepted(&with_set(&["listeners.tcp.default.bind=127.0.0.1:1884"]));
+fn flags_and_variables_configure_listeners() {
+    let moved = load_ok(&with_set(&["listeners.tcp.default.bind=127.0.0.1:1884"]));
     assert_eq!(binds(&moved), ["listeners.tcp.default 127.0.0.1:1884"]);
-    let moved = accepted(&with_variables(&[("BROKERD_LISTENERS__TCP__DEFAULT__BIND", "[::1]:0")]));
+    let moved = load_ok(&with_variables(&[("BROKERD_LISTENERS__TCP__DEFAULT__BIND", "[::1]:0")]));
     assert_eq!(binds(&moved), ["listeners.tcp.default [::1]:0"]);
-    let named = accepted(&with_set(&["listeners.tcp.lan.bind=0.0.0.0:1883", "listeners.tcp.lan.allow_anonymous=true"]));
+    let named = load_ok(&with_set(&["listeners.tcp.lan.bind=0.0.0.0:1883", "listeners.tcp.lan.allow_anonymous=true"]));
     assert_eq!(binds(&named), ["listeners.tcp.lan 0.0.0.0:1883"], "a named listener replaces the default one");
-    let local = accepted(&with_set(&["listeners.tcp.default.bind=localhost:5"]));
+    let local = load_ok(&with_set(&["listeners.tcp.default.bind=localhost:5"]));
     assert_eq!(binds(&local), ["listeners.tcp.default localhost:5"]);
-    let shared = accepted(&with_set(&["listeners.tcp.default.bind=localhost:5", "listeners.tcp.six.bind=[::1]:5"]));
+    let shared = load_ok(&with_set(&["listeners.tcp.default.bind=localhost:5", "listeners.tcp.six.bind=[::1]:5"]));
     let expected = ["listeners.tcp.default 127.0.0.1:5", "listeners.tcp.six [::1]:5"];
     assert_eq!(binds(&shared), expected, "each address has one listener");
 }
@@ -106,16 +106,16 @@ fn variable_names_ignore_case() {
     let variable = ("BROKERD_LISTENERS__TCP__PUBLIC__BIND".into(), "127.0.0.1:5".into());
     let mut sources = with_file("[listeners.tcp.Public]\nbind = '127.0.0.1:4'");
     sources.environment.push(variable);
-    assert_eq!(binds(&accepted(&sources)), ["listeners.tcp.Public 127.0.0.1:5"]);
+    assert_eq!(binds(&load_ok(&sources)), ["listeners.tcp.Public 127.0.0.1:5"]);
     sources.file = None;
-    assert_eq!(binds(&accepted(&sources)), ["listeners.tcp.public 127.0.0.1:5"]);
+    assert_eq!(binds(&load_ok(&sources)), ["listeners.tcp.public 127.0.0.1:5"]);
     sources.set = vec!["listeners.tcp.Public.backlog=7".into()];
-    assert_eq!(binds(&accepted(&sources)), ["listeners.tcp.Public 127.0.0.1:5"]);
+    assert_eq!(binds(&load_ok(&sources)), ["listeners.tcp.Public 127.0.0.1:5"]);
 }
 
 #[test]
-fn what_windows_adds_to_a_file_of_variables_is_no_part_of_them() {
-    let config = accepted(&with_variables(&[
+fn variables_ignore_bom_and_crlf() {
+    let config = load_ok(&with_variables(&[
         ("\u{feff}BROKERD_AUTH__ACL_FILE", "/etc/brokerd/acl.conf\r"),
         ("BROKERD_CLUSTER__SECRET", "sixteen bytes or more \r\n"),
         ("BROKERD_NODE__NAME", "\"b1\"\r"),
@@ -127,7 +127,7 @@ fn what_windows_adds_to_a_file_of_variables_is_no_part_of_them() {
 
 #[test]
 fn listener_kinds_have_default_ports() {
-    let config = accepted(&with_set(&[
+    let config = load_ok(&with_set(&[
         "listeners.tls.default.certificate=/c",
         "listeners.tls.default.key=/k",
         "listeners.tls.default.client_ca=/ca",
@@ -152,7 +152,7 @@ fn listener_kinds_have_default_ports() {
 }
 
 #[test]
-fn what_makes_no_sense_of_a_listener_is_refused() {
+fn invalid_listener_keys_are_refused() {
     for (sets, told) in [
         (&["listeners.tls.a.bind=127.0.0.1:1"][..], "listeners.tls.a.certificate (default): is missing"),
         (&["listeners.tcp.default.certificate=/c"], "listeners.tcp.default.certificate (--set): unknown key"),
@@ -190,15 +190,15 @@ fn what_makes_no_sense_of_a_listener_is_refused() {
             "needs listeners.tls.default.client_ca",
         ),
     ] {
-        let refusal = refused(&with_set(sets));
+        let refusal = load_err(&with_set(sets));
         assert!(refusal.contains(told), "{sets:?}: {refusal}");
     }
 }
 
 #[test]
-fn seeds_are_a_list_by_commas_by_toml_or_by_flags() {
+fn seeds_accept_commas_toml_and_flags() {
     let secret = "cluster.secret=sixteen bytes or more";
-    let seeds = |sources: &Sources| accepted(sources).cluster.seeds;
+    let seeds = |sources: &Sources| load_ok(sources).cluster.seeds;
     assert_eq!(seeds(&with_set(&["cluster.seeds=a:1, b:2", secret])), ["a:1", "b:2"]);
     assert_eq!(seeds(&with_set(&["cluster.seeds=[\"a:1\"]", secret])), ["a:1"]);
     assert_eq!(seeds(&with_set(&["cluster.seeds='a:1,b:2'", secret])), ["a:1", "b:2"]);
@@ -212,7 +212,7 @@ fn seeds_are_a_list_by_commas_by_toml_or_by_flags() {
 
 #[test]
 fn durations_and_sizes_have_units() {
-    let config = accepted(&with_set(&[
+    let config = load_ok(&with_set(&[
         "mqtt.connect_timeout=1m",
         "cluster.subscribe_timeout=250ms",
         "cluster.route_grace=\"2h\"",
@@ -246,8 +246,8 @@ fn the_admin_endpoint_is_automatic_a_socket_or_loopback() {
 }
 
 #[test]
-fn a_time_in_seconds_may_have_a_unit_wherever_it_is_given() {
-    let expiry = |sources: &Sources| accepted(sources).mqtt.session_expiry;
+fn seconds_accept_units_in_every_source() {
+    let expiry = |sources: &Sources| load_ok(sources).mqtt.session_expiry;
     for text in ["7200", "'2h'", "'120m'", "'7200s'", "'7200'"] {
         assert_eq!(expiry(&with_file(&format!("[mqtt]\nsession_expiry = {text}"))), 7200, "{text}");
     }
@@ -256,27 +256,27 @@ fn a_time_in_seconds_may_have_a_unit_wherever_it_is_given() {
         assert_eq!(expiry(&with_variables(&[("BROKERD_MQTT__SESSION_EXPIRY", text)])), 7200, "{text}");
     }
     for wrong in ["1500ms", "2x", "19h"] {
-        let told = refused(&with_set(&[&format!("mqtt.max_keep_alive={wrong}")]));
+        let told = load_err(&with_set(&[&format!("mqtt.max_keep_alive={wrong}")]));
         assert!(told.contains("a time such as 30m or 2h"), "{wrong}: {told}");
     }
 }
 
 #[test]
 fn a_low_limit_on_session_expiry_lowers_its_default() {
-    assert_eq!(accepted(&with_set(&["mqtt.max_session_expiry=60"])).mqtt.session_expiry, 60);
+    assert_eq!(load_ok(&with_set(&["mqtt.max_session_expiry=60"])).mqtt.session_expiry, 60);
 }
 
 #[test]
 fn otel_variables_never_stop_a_node() {
-    let endpoint = |variables: &[(&str, &str)]| Some(accepted(&with_variables(variables)).otel.figures?.base);
+    let endpoint = |variables: &[(&str, &str)]| Some(load_ok(&with_variables(variables)).otel.figures?.base);
     let of_all = ("OTEL_EXPORTER_OTLP_ENDPOINT", "http://localhost:4318/");
     assert_eq!(endpoint(&[of_all]).as_deref(), Some("http://localhost:4318"));
     assert_eq!(endpoint(&[of_all, ("OTEL_SDK_DISABLED", "True")]), None);
     assert_eq!(endpoint(&[("OTEL_EXPORTER_OTLP_ENDPOINT", "https://elsewhere")]), None);
     let own = ("BROKERD_OTEL__ENDPOINT", "http://10.0.0.1:4318");
     assert_eq!(endpoint(&[of_all, own]).as_deref(), Some("http://10.0.0.1:4318"));
-    assert_eq!(accepted(&with_variables(&[("OTEL_SERVICE_NAME", "plant")])).otel.service, "plant");
-    let refused = refused(&with_variables(&[("BROKERD_OTEL__ENDPOINT", "localhost:4318")]));
+    assert_eq!(load_ok(&with_variables(&[("OTEL_SERVICE_NAME", "plant")])).otel.service, "plant");
+    let refused = load_err(&with_variables(&[("BROKERD_OTEL__ENDPOINT", "localhost:4318")]));
     assert!(refused.contains("http:// and a host"), "{refused}");
 }
 
@@ -284,7 +284,7 @@ fn otel_variables_never_stop_a_node() {
 fn otel_variables_configure_each_signal() {
     use crate::Protocol::{Grpc, Http};
     let told = |variables: &[(&str, &str)]| {
-        let otel = accepted(&with_variables(variables)).otel;
+        let otel = load_ok(&with_variables(variables)).otel;
         [otel.figures, otel.steps].map(|to| to.map(|to| (format!("{}{}", to.base, to.path), to.protocol)))
     };
     let to = |url: &str, protocol| Some((url.to_owned(), protocol));
@@ -305,8 +305,8 @@ fn otel_variables_configure_each_signal() {
 }
 
 #[test]
-fn what_variables_of_opentelemetry_ask_for_in_vain_is_named() {
-    let config = accepted(&with_variables(&[
+fn unsupported_otel_variables_cause_warnings() {
+    let config = load_ok(&with_variables(&[
         ("OTEL_EXPORTER_OTLP_ENDPOINT", "https://c:4318"),
         ("OTEL_EXPORTER_OTLP_METRICS_ENDPOINT", "http://c:9"),
         ("OTEL_EXPORTER_OTLP_PROTOCOL", "http/json"),
@@ -326,11 +326,11 @@ fn what_variables_of_opentelemetry_ask_for_in_vain_is_named() {
 #[test]
 fn kubernetes_service_variables_are_ignored() {
     let kubernetes = [("BROKERD_PORT", "tcp://10.0.0.1:1883"), ("BROKERD_SERVICE_HOST", "10.0.0.1")];
-    assert_eq!(accepted(&with_variables(&kubernetes)), accepted(&machine()));
+    assert_eq!(load_ok(&with_variables(&kubernetes)), load_ok(&base_sources()));
     let unreadable = (OsString::from("OTHER"), OsString::from_vec(vec![0xff]));
     assert_eq!(
-        accepted(&Sources { environment: vec![unreadable, ("HOME".into(), "/home/ann".into())], ..machine() }),
-        accepted(&machine())
+        load_ok(&Sources { environment: vec![unreadable, ("HOME".into(), "/home/ann".into())], ..base_sources() }),
+        load_ok(&base_sources())
     );
 }
 
@@ -343,7 +343,7 @@ proptest::proptest! {
     }
 
     #[test]
-    fn nothing_that_looks_like_configuration_panics_the_loader(
+    fn toml_like_text_never_panics(
         text in r#"(\[{0,2}(node|mqtt|cluster|listeners)(\.tcp)?(\.x)?\]{0,2}\n|(bind|seeds|secret|max_inflight|a) ?= ?("[^"]{0,6}"|[0-9]{1,22}|\[.{0,5}\]|\{.{0,9}\}|[a-z0-9:.]{0,9})?\n){0,12}"#
     ) {
         let _ = load(&with_file(&text));

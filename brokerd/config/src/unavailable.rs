@@ -6,7 +6,7 @@ use std::net::{IpAddr, SocketAddr};
 use std::path::Path;
 
 /// Only root can bind lower ports.
-const FIRST_FREE: u16 = 1024;
+const MIN_USER_PORT: u16 = 1024;
 
 /// Explains the error from binding `address`, the value of `key`, and says what to do.
 #[must_use]
@@ -19,12 +19,12 @@ fn explain(key: &str, address: SocketAddr, error: &io::Error) -> String {
     let another = |port| format!("--set {key}={}", SocketAddr::new(address.ip(), port));
     match error.kind() {
         ErrorKind::AddrInUse => {
-            let holder = holder(address).unwrap_or_else(|| "another process".into());
-            let next = port.checked_add(1).unwrap_or(FIRST_FREE);
+            let holder = port_owner(address).unwrap_or_else(|| "another process".into());
+            let next = port.checked_add(1).unwrap_or(MIN_USER_PORT);
             format!("port {port} is in use by {holder}: stop it, or choose another port, as in {}", another(next))
         }
-        ErrorKind::PermissionDenied if port < FIRST_FREE => format!(
-            "ports below {FIRST_FREE} need root or the capability CAP_NET_BIND_SERVICE: choose another port, as in {}",
+        ErrorKind::PermissionDenied if port < MIN_USER_PORT => format!(
+            "ports below {MIN_USER_PORT} need root or the capability CAP_NET_BIND_SERVICE: choose another port, as in {}",
             another(port + 8000)
         ),
         ErrorKind::AddrNotAvailable => {
@@ -35,9 +35,9 @@ fn explain(key: &str, address: SocketAddr, error: &io::Error) -> String {
 }
 
 /// The process that listens there, if this user may see it: `mosquitto (process 812)`.
-fn holder(address: SocketAddr) -> Option<String> {
+fn port_owner(address: SocketAddr) -> Option<String> {
     let tables = ["tcp", "tcp6"].map(|name| fs::read_to_string(format!("/proc/net/{name}")).unwrap_or_default());
-    let inode = tables.iter().flat_map(|table| table.lines()).find_map(|line| listens(line, address))?;
+    let inode = tables.iter().flat_map(|table| table.lines()).find_map(|line| listening_inode(line, address))?;
     let socket = format!("socket:[{inode}]");
     for process in fs::read_dir("/proc").ok()?.flatten() {
         let Some(pid) = process.file_name().to_str().and_then(|name| name.parse::<u32>().ok()) else { continue };
@@ -52,7 +52,7 @@ fn holder(address: SocketAddr) -> Option<String> {
 }
 
 /// The inode of the socket in a line of `/proc/net/tcp`, if it listens and prevents others from listening at `address`.
-fn listens(line: &str, address: SocketAddr) -> Option<&str> {
+fn listening_inode(line: &str, address: SocketAddr) -> Option<&str> {
     const LISTEN: &str = "0A";
     let mut fields = line.split_whitespace().skip(1);
     let (ip, port) = fields.next()?.split_once(':')?;
@@ -83,7 +83,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn who_has_a_port_is_named_with_the_way_out() {
+    fn port_conflict_names_process_and_remedy() {
         for at in ["127.0.0.1:0", "[::1]:0"] {
             let listener = TcpListener::bind(at).unwrap();
             let address = listener.local_addr().unwrap();
@@ -95,17 +95,17 @@ mod tests {
     }
 
     #[test]
-    fn who_listens_on_every_address_has_the_port_of_each() {
+    fn wildcard_listener_owns_port_on_all_addresses() {
         let line = "0: 00000000000000000000000000000000:075B 00000000000000000000000000000000:0000 0A \
                     00000000:00000000 00:00000000 00000000   104        0 4711 1 0 100 0 0 10 0";
-        assert_eq!(listens(line, "127.0.0.1:1883".parse().unwrap()), Some("4711"));
-        assert_eq!(listens(line, "127.0.0.1:1884".parse().unwrap()), None);
-        assert_eq!(listens(&line.replace(" 0A ", " 01 "), "127.0.0.1:1883".parse().unwrap()), None);
-        assert_eq!(listens("sl  local_address rem_address   st", "127.0.0.1:1883".parse().unwrap()), None);
+        assert_eq!(listening_inode(line, "127.0.0.1:1883".parse().unwrap()), Some("4711"));
+        assert_eq!(listening_inode(line, "127.0.0.1:1884".parse().unwrap()), None);
+        assert_eq!(listening_inode(&line.replace(" 0A ", " 01 "), "127.0.0.1:1883".parse().unwrap()), None);
+        assert_eq!(listening_inode("sl  local_address rem_address   st", "127.0.0.1:1883".parse().unwrap()), None);
     }
 
     #[test]
-    fn a_port_of_root_is_refused_with_one_that_is_free_to_all() {
+    fn privileged_port_error_suggests_alternative() {
         let told = explain("x", "10.0.0.1:443".parse().unwrap(), &ErrorKind::PermissionDenied.into());
         assert!(told.contains("CAP_NET_BIND_SERVICE") && told.ends_with("--set x=10.0.0.1:8443"), "{told}");
     }

@@ -6,15 +6,15 @@ use brokerd_base::alarms::Board;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
-use super::{Bridges, Configured, end};
+use super::{Bridges, Configured, stop_all};
 
 impl Bridges {
     /// Runs the bridges that were given to [`Self::new`] until `stop`. Their sessions exist when this returns.
     #[deprecated(note = "use `reconfigure`, `watch` and `stop`")]
     pub async fn start(self: &Arc<Self>, tasks: &TaskTracker, alarms: Arc<Board>, stop: CancellationToken) {
         let initial = match &*self.configured.lock().await {
-            Configured::NotYet(config) => Some(config.clone()),
-            Configured::With(_) | Configured::Stopped => None,
+            Configured::Pending(config) => Some(config.clone()),
+            Configured::Active(_) | Configured::Stopped => None,
         };
         if let Some(config) = initial {
             self.reconfigure(&config).await;
@@ -25,7 +25,7 @@ impl Bridges {
             stop.cancelled().await;
             // `Self::stop` would also disconnect all clients.
             *this.configured.lock().await = Configured::Stopped;
-            end(&this.all()).await;
+            stop_all(&this.all()).await;
         }));
     }
 }

@@ -32,12 +32,12 @@ enum Connection {
 enum Target {
     None,
     /// A connection attempt or a batch for the sink is in progress.
-    Busy(Boxed<'static, Done>),
+    Busy(Boxed<'static, Completion>),
     Ready(Connection),
 }
 
 /// The result of an asynchronous operation.
-enum Done {
+enum Completion {
     Connected(Connection),
     /// The flag says whether the target has answered.
     NotConnected(Failure, bool),
@@ -49,9 +49,9 @@ enum Done {
     Republished(u128, Result<(), String>),
 }
 
-enum Local<T> {
+enum LocalLink<T> {
     Closed,
-    Opening(Boxed<'static, Done>),
+    Opening(Boxed<'static, Completion>),
     Open(Box<T>),
 }
 
@@ -65,11 +65,11 @@ pub(super) struct Driver<'r> {
     is_plain: bool,
     /// The bytes that a sink has written, and their number at the last tick.
     progress: (Progress, u64),
-    queue: Local<Queue>,
+    queue: LocalLink<Queue>,
     /// The task that closes the queue's last connection. The next connection must not overtake its acknowledgements.
     closing: Option<JoinHandle<()>>,
-    dead_letters: Local<Link>,
-    jobs: JoinSet<Done>,
+    dead_letters: LocalLink<Link>,
+    jobs: JoinSet<Completion>,
 }
 
 impl<'r> Driver<'r> {
@@ -83,9 +83,9 @@ impl<'r> Driver<'r> {
             target: Target::None,
             is_plain: false,
             progress: <_>::default(),
-            queue: Local::Closed,
+            queue: LocalLink::Closed,
             closing: None,
-            dead_letters: Local::Closed,
+            dead_letters: LocalLink::Closed,
             jobs: JoinSet::new(),
         }
     }
@@ -93,17 +93,17 @@ impl<'r> Driver<'r> {
     /// Returns when the bridge must stop, or its session is gone.
     pub(super) async fn run(mut self) {
         let stop = self.runner.stop.clone();
-        stop.run_until_cancelled(Box::pin(self.work())).await;
+        stop.run_until_cancelled(Box::pin(self.event_loop())).await;
         self.close().await;
     }
 
-    async fn work(&mut self) {
+    async fn event_loop(&mut self) {
         let mut timer = Box::pin(sleep_until(Instant::now()));
         let mut armed = self.now;
         let mut is_here = self.tick().await;
         while is_here {
             loop {
-                let has_news = self.report();
+                let has_news = self.feed_packets();
                 let mut has_acted = false;
                 while let Some(action) = self.machine.poll() {
                     self.perform(action).await;
@@ -152,11 +152,11 @@ impl<'r> Driver<'r> {
             result = self.queue.wait(|queue| &mut queue.link) => or_lost(result, Self::lose_queue),
             result = self.dead_letters.wait(|link| link) => or_lost(result, Self::lose_dead_letters),
             Some(done) = self.jobs.join_next() => done.ok(),
-            Some(given) = self.runner.orders.recv() => order.replace(given).and(None),
+            Some(given) = self.runner.commands.recv() => order.replace(given).and(None),
             () = timer => None,
         };
         self.advance();
-        done.into_iter().for_each(|done| self.finish(done));
+        done.into_iter().for_each(|done| self.complete(done));
         lost.into_iter().for_each(|(end, failure)| end(self, failure));
         order.into_iter().for_each(|order| order(&mut self.machine));
     }
@@ -167,29 +167,31 @@ impl<'r> Driver<'r> {
     }
 
     fn lose_queue(&mut self, failure: Failure) {
-        self.queue = Local::Closed;
+        self.queue = LocalLink::Closed;
         self.machine.queue_closed(failure.why);
         self.ticked_at = Time(0); // the session may be gone
     }
 
     fn lose_dead_letters(&mut self, failure: Failure) {
         tracing::debug!(bridge = self.runner.bridge.name, why = failure.why, "the dead-letter queue is closed");
-        self.dead_letters = Local::Closed;
+        self.dead_letters = LocalLink::Closed;
         self.machine.dead_letters_closed();
     }
 
     /// Passes received packets to the state machine. Returns whether there were any.
-    fn report(&mut self) -> bool {
+    fn feed_packets(&mut self) -> bool {
         let (now, mut has_news) = (self.now, false);
         if let Target::Ready(Connection::Broker(remote)) = &mut self.target {
-            has_news |=
-                remote.report(&mut self.machine, now).map_err(|failure| self.lose_target(failure)).unwrap_or(true);
+            has_news |= remote
+                .feed_packets(&mut self.machine, now)
+                .map_err(|failure| self.lose_target(failure))
+                .unwrap_or(true);
         }
-        if let Local::Open(queue) = &mut self.queue {
-            let reported = queue.report(&mut self.machine, &self.runner.shared, now);
+        if let LocalLink::Open(queue) = &mut self.queue {
+            let reported = queue.feed_packets(&mut self.machine, &self.runner.shared, now);
             has_news |= reported.map_err(|failure| self.lose_queue(failure)).unwrap_or(true);
         }
-        if let Local::Open(link) = &mut self.dead_letters {
+        if let LocalLink::Open(link) = &mut self.dead_letters {
             let reported = link.packets(|packet| {
                 if let ServerPacket::Publish(publish) = packet
                     && let Some(id) = publish.packet_id
@@ -203,45 +205,45 @@ impl<'r> Driver<'r> {
         has_news
     }
 
-    fn finish(&mut self, done: Done) {
+    fn complete(&mut self, done: Completion) {
         let bridge = &self.runner.bridge;
         match done {
-            Done::Connected(mut connection) => {
+            Completion::Connected(mut connection) => {
                 let terms = match &mut connection {
                     Connection::Broker(remote) => {
                         self.is_plain = remote.is_plain;
                         remote.publish_state(bridge, b"1");
                         remote.terms(bridge)
                     }
-                    Connection::Sink(_) => perform::terms_of_sink(bridge),
+                    Connection::Sink(_) => perform::sink_terms(bridge),
                 };
                 self.target = Target::Ready(connection);
                 self.machine.connected(terms);
             }
-            Done::NotConnected(failure, is_answer) => {
+            Completion::NotConnected(failure, is_answer) => {
                 self.target = Target::None;
                 self.machine.connect_failed(failure, is_answer);
             }
-            Done::Put(sink, answers) => self.finish_batch(sink, answers),
-            Done::Queue(Ok(opened)) => {
+            Completion::Put(sink, answers) => self.finish_batch(sink, answers),
+            Completion::Queue(Ok(opened)) => {
                 let (queue, notes) = *opened;
                 self.machine.queue_opened(queue.terms(), notes);
-                self.queue = Local::Open(Box::new(queue));
+                self.queue = LocalLink::Open(Box::new(queue));
             }
-            Done::Queue(Err(failure)) => self.lose_queue(failure),
-            Done::DeadLetters(Ok(link)) => {
-                self.dead_letters = Local::Open(link);
+            Completion::Queue(Err(failure)) => self.lose_queue(failure),
+            Completion::DeadLetters(Ok(link)) => {
+                self.dead_letters = LocalLink::Open(link);
                 self.machine.dead_letters_opened();
             }
-            Done::DeadLetters(Err(failure)) => self.lose_dead_letters(failure),
-            Done::Stored(ids, is_stored) => {
+            Completion::DeadLetters(Err(failure)) => self.lose_dead_letters(failure),
+            Completion::Stored(ids, is_stored) => {
                 if !is_stored {
                     self.lose_dead_letters(Failure::later("the store has failed")); // the next tick tries again
                 }
                 ids.into_iter().for_each(|id| self.machine.stored(id, is_stored));
             }
-            Done::LookedAhead(found) => self.machine.looked_ahead(found),
-            Done::Republished(id, result) => self.machine.republished(id, result),
+            Completion::LookedAhead(found) => self.machine.looked_ahead(found),
+            Completion::Republished(id, result) => self.machine.republished(id, result),
         }
     }
 
@@ -259,32 +261,33 @@ impl<'r> Driver<'r> {
     /// Maintains the connections, and counts the queue. Returns whether this node still runs the bridge.
     async fn tick(&mut self) -> bool {
         let (shared, bridge) = (self.runner.shared.clone(), self.runner.bridge.clone());
-        let is_asking = matches!(&self.queue, Local::Open(queue) if queue.is_asking());
+        let is_asking = matches!(&self.queue, LocalLink::Open(queue) if queue.awaits_suback());
         let Some(counted) = shared.workers.bridge_queue(&bridge.session()).await else { return false };
         if !shared.is_here(&bridge).await {
             return false;
         }
         self.advance();
         self.ticked_at = self.now;
-        let is_replaying = is_asking || counted.is_replaying || !matches!(self.queue, Local::Open(_));
+        let is_replaying = is_asking || counted.is_replaying || !matches!(self.queue, LocalLink::Open(_));
         self.machine.counted(QueueLength { waiting: counted.waiting, dropped: counted.dropped, is_replaying });
-        if let Local::Open(queue) = &mut self.queue {
+        if let LocalLink::Open(queue) = &mut self.queue {
             queue.link.keep_alive(Instant::now());
             if !is_replaying {
                 queue.complete_retained();
             }
         }
-        if matches!(&self.queue, Local::Open(queue) if queue.limits != *shared.limits.lock()) {
+        if matches!(&self.queue, LocalLink::Open(queue) if queue.limits != *shared.limits.lock()) {
             self.machine.queue_closed("a reload has changed the limits of this broker".to_owned());
         }
         match &mut self.dead_letters {
-            Local::Open(link) => drop(link.keep_alive(Instant::now())),
-            Local::Opening(_) => {}
-            Local::Closed => {
+            LocalLink::Open(link) => drop(link.keep_alive(Instant::now())),
+            LocalLink::Opening(_) => {}
+            LocalLink::Closed => {
                 let (shared, session) = (Arc::clone(&shared), bridge.session() + DEAD_LETTERS);
-                let opening =
-                    async move { Done::DeadLetters(queue::connect(&shared, &session, u16::MAX).await.map(Box::new)) };
-                self.dead_letters = Local::Opening(Box::pin(opening));
+                let opening = async move {
+                    Completion::DeadLetters(queue::connect(&shared, &session, u16::MAX).await.map(Box::new))
+                };
+                self.dead_letters = LocalLink::Opening(Box::pin(opening));
             }
         }
         let written = self.progress.0.bytes();
@@ -316,12 +319,12 @@ impl<'r> Driver<'r> {
     }
 }
 
-impl<T> Local<T> {
+impl<T> LocalLink<T> {
     fn take(&mut self) -> Option<T> {
         if let Self::Open(open) = std::mem::replace(self, Self::Closed) { Some(*open) } else { None }
     }
 
-    async fn wait(&mut self, link: fn(&mut T) -> &mut Link) -> Result<Option<Done>, Failure> {
+    async fn wait(&mut self, link: fn(&mut T) -> &mut Link) -> Result<Option<Completion>, Failure> {
         match self {
             Self::Closed => std::future::pending().await,
             Self::Opening(opening) => Ok(Some(opening.await)),

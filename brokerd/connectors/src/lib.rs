@@ -2,11 +2,11 @@
 //! I/O. In this broker, a bridge is an MQTT client with a persistent session, which is its queue. All bridges share one
 //! thread, and no worker waits for it.
 
+mod commands;
 mod deprecated;
 mod driver;
 mod echo;
 mod link;
-mod orders;
 mod queue;
 mod remote;
 mod runner;
@@ -29,7 +29,7 @@ use brokerd_engine::worker::Workers;
 use parking_lot::Mutex;
 use queue::Limits;
 use ring::digest::SHA256;
-use runner::{Order, Runner};
+use runner::{Command, Runner};
 use status::Status;
 pub use status::{Phase, State};
 use tokio::sync::{mpsc, oneshot};
@@ -44,7 +44,7 @@ const FLUSH_TIMEOUT: Duration = Duration::from_secs(2);
 /// How long a listing waits for the store to report the age of a message.
 const AGE_TIMEOUT: Duration = Duration::from_millis(300);
 /// Further commands for one bridge fail.
-const MAX_ORDERS: usize = 64;
+const MAX_COMMANDS: usize = 64;
 
 /// Decides whether this node runs the bridge with this session. Only one node of a cluster runs it at a time.
 pub type IsHere = Arc<dyn Fn(Arc<str>) -> Boxed<'static, bool> + Send + Sync>;
@@ -70,7 +70,7 @@ struct Running {
     bridge: Arc<Bridge>,
     settings: Settings,
     status: Arc<Status>,
-    orders: mpsc::Sender<Order>,
+    commands: mpsc::Sender<Command>,
     stop: CancellationToken,
     task: TaskTracker,
 }
@@ -84,13 +84,13 @@ pub struct Bridges {
     /// Held while bridges start or stop.
     configured: tokio::sync::Mutex<Configured>,
     /// Runs while there are event rules.
-    of_events: Bridge,
+    event_bridge: Bridge,
 }
 
 enum Configured {
     /// With the configuration of [`Bridges::new`], because [`Bridges::start`] takes none.
-    NotYet(Box<Config>),
-    With(Vec<Bridge>),
+    Pending(Box<Config>),
+    Active(Vec<Bridge>),
     Stopped,
 }
 
@@ -109,8 +109,14 @@ impl Bridges {
         let shared =
             Arc::new(Shared { node: config.node.name.clone(), workers, retained, time, listener, is_here, limits });
         let of_events = Bridge::of_events(config.mqtt.presence);
-        let configured = Configured::NotYet(Box::new(config.clone())).into();
-        Arc::new(Self { shared, thread: OnceLock::new(), running: Mutex::default(), configured, of_events })
+        let configured = Configured::Pending(Box::new(config.clone())).into();
+        Arc::new(Self {
+            shared,
+            thread: OnceLock::new(),
+            running: Mutex::default(),
+            configured,
+            event_bridge: of_events,
+        })
     }
 
     /// The files that a bridge could not use, for `--check-config`. A running bridge reads them again for each
@@ -132,14 +138,14 @@ impl Bridges {
         if !matches!(*configured, Configured::Stopped) {
             *self.shared.limits.lock() = Limits::new(&config.mqtt);
             self.shared.workers.rulebook().configure(config);
-            *configured = Configured::With(config.bridges.clone());
+            *configured = Configured::Active(config.bridges.clone());
             self.apply(&config.bridges).await;
         }
     }
 
     /// Applies a change of the rulebook. Does nothing before the first [`Self::reconfigure`], which applies it.
     pub async fn follow_rules(&self) {
-        if let Configured::With(bridges) = &*self.configured.lock().await {
+        if let Configured::Active(bridges) = &*self.configured.lock().await {
             self.apply(bridges).await;
         }
     }
@@ -148,20 +154,20 @@ impl Bridges {
     async fn apply(&self, bridges: &[Bridge]) {
         let workers = &self.shared.workers;
         let has_events = workers.rulebook().active().is_some_and(|active| active.has_events());
-        self.run_only(bridges.iter().chain(has_events.then_some(&self.of_events)), bridges).await;
+        self.reconcile(bridges.iter().chain(has_events.then_some(&self.event_bridge)), bridges).await;
         workers.follow_rules().await;
         if !has_events {
-            workers.delete_session(&self.of_events.session()).await;
+            workers.delete_session(&self.event_bridge.session()).await;
         }
     }
 
-    async fn run_only(&self, wanted: impl Iterator<Item = &Bridge>, configured: &[Bridge]) {
+    async fn reconcile(&self, wanted: impl Iterator<Item = &Bridge>, configured: &[Bridge]) {
         let wanted: Vec<_> = wanted.map(|bridge| (bridge, marks(bridge, configured))).collect();
         let (same, ended): (Vec<_>, Vec<_>) = self
             .all()
             .into_iter()
             .partition(|running| wanted.contains(&(&running.bridge, running.settings.marks.clone())));
-        end(&ended).await;
+        stop_all(&ended).await;
         let (mut all, mut preparing) = (Vec::new(), Vec::new());
         for (bridge, marks) in wanted {
             let named = |of: &[Arc<Running>]| of.iter().find(|running| running.bridge.name == bridge.name).cloned();
@@ -192,25 +198,25 @@ impl Bridges {
             refuses: bridge.refuses,
             has_clean_session: bridge.clean_session,
             marks,
-            target: target_of(bridge),
+            target: target_id(bridge),
         };
         let (bridge, stop, task) = (Arc::new(bridge.clone()), CancellationToken::new(), TaskTracker::new());
-        let (sender, orders) = mpsc::channel(MAX_ORDERS);
+        let (sender, orders) = mpsc::channel(MAX_COMMANDS);
         let shared = self.shared.clone();
         let runner = Runner {
             bridge: bridge.clone(),
             settings: settings.clone(),
             shared,
             status: status.clone(),
-            orders,
+            commands: orders,
             stop: stop.clone(),
         };
         match self.thread() {
             Ok(thread) => drop(task.spawn_on(brokerd_base::boxed(runner.run(prepared)), thread.runtime())),
-            Err(error) => status.cannot_start(&bridge.name, &format!("the system refuses another thread: {error}")),
+            Err(error) => status.set_start_failed(&bridge.name, &format!("the system refuses another thread: {error}")),
         }
         task.close();
-        Arc::new(Running { bridge, settings, status, orders: sender, stop, task })
+        Arc::new(Running { bridge, settings, status, commands: sender, stop, task })
     }
 
     fn thread(&self) -> std::io::Result<&BackgroundThread> {
@@ -239,7 +245,7 @@ impl Bridges {
         if all.iter().any(|running| is_up(running)) && timeout(FLUSH_TIMEOUT, flushing).await.is_err() {
             tracing::warn!("the bridges have not sent all messages: only a store keeps the rest");
         }
-        end(&all).await;
+        stop_all(&all).await;
     }
 
     fn all(&self) -> Vec<Arc<Running>> {
@@ -254,7 +260,7 @@ impl Bridges {
             let session = running.bridge.session();
             if let Some(queue) = workers.bridge_queue(&session).await {
                 let oldest = tokio::time::timeout_at(late, workers.oldest_waiting(&session)).await;
-                running.status.counted(queue, oldest.ok().flatten());
+                running.status.record_queue(queue, oldest.ok().flatten());
             }
         }
     }
@@ -270,7 +276,7 @@ impl Bridges {
     }
 }
 
-async fn end(bridges: &[Arc<Running>]) {
+async fn stop_all(bridges: &[Arc<Running>]) {
     bridges.iter().for_each(|running| running.stop.cancel());
     for running in bridges {
         running.task.wait().await;
@@ -286,12 +292,12 @@ fn digest(text: &str) -> u64 {
 }
 
 /// Address and client id together identify a bridge at the other broker. The digest hides them from subscribers.
-fn target_of(bridge: &Bridge) -> u64 {
+fn target_id(bridge: &Bridge) -> u64 {
     digest(&format!("{}\n{}\n{}", bridge.host, bridge.port, bridge.client_id))
 }
 
 fn marks(bridge: &Bridge, all: &[Bridge]) -> Marks {
-    let mark = |bridge: &Bridge| format!("{:016x}", target_of(bridge));
+    let mark = |bridge: &Bridge| format!("{:016x}", target_id(bridge));
     // Another user may reach another tenant at the same address.
     let is_sibling = |other: &&Bridge| {
         let is_same = (&other.addresses, &other.username) == (&bridge.addresses, &bridge.username);

@@ -4,7 +4,7 @@ use std::io;
 use std::time::Duration;
 
 use bridge::{Failure, Kind};
-use brokerd_base::http_client::shown;
+use brokerd_base::http_client::escape_for_log;
 use bytes::{Buf, BytesMut};
 use mqtt::codec::client::{self, ConnectOut, Connected, DISCONNECT, PINGREQ, ServerPacket};
 use mqtt::codec::{self, Framed, Limits, MAX_PACKET_LEN, Recipient};
@@ -16,13 +16,13 @@ use tokio::time::Instant;
 use super::target::Stream;
 
 /// Bytes to read at once.
-const READ: usize = 64 << 10;
+const READ_SIZE: usize = 64 << 10;
 /// A CONNACK is small. A longer first packet comes from a server of another protocol.
-const LARGEST_CONNACK: usize = 1 << 20;
+const MAX_CONNACK_SIZE: usize = 1 << 20;
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The protocol's own limits. The server's limits are checked where a message is written.
-const ANYTHING: Limits = Limits {
+const PROTOCOL_LIMITS: Limits = Limits {
     max_packet_size: MAX_PACKET_LEN as u32,
     max_topic_len: usize::MAX,
     max_filter_len: usize::MAX,
@@ -32,17 +32,17 @@ const ANYTHING: Limits = Limits {
 
 pub(super) struct Link {
     /// For error messages: `this broker`, or `the other broker`.
-    who: &'static str,
+    peer_name: &'static str,
     pub(super) version: Version,
     pub(super) terms: Connected<'static>,
     input: BytesMut,
     pub(super) output: Vec<u8>,
     /// The part of `output` that is written.
-    taken: usize,
+    output_pos: usize,
     /// All bytes written.
     pub(super) written: u64,
     /// Whether a complete packet waits for its consumer, so that reading must pause.
-    is_held: bool,
+    is_paused: bool,
     reader: ReadHalf<Box<dyn Stream>>,
     writer: WriteHalf<Box<dyn Stream>>,
     /// TLS buffers written bytes until a flush.
@@ -54,16 +54,17 @@ pub(super) struct Link {
 }
 
 #[derive(Debug)]
-pub(super) enum NoLink {
+pub(super) enum ConnectError {
     /// The server has closed the connection without CONNACK.
     Closed(Failure),
     Refused(ReasonCode, Failure),
     Other(Failure),
 }
 
-impl From<NoLink> for Failure {
-    fn from(no_link: NoLink) -> Self {
-        let (NoLink::Closed(failure) | NoLink::Refused(_, failure) | NoLink::Other(failure)) = no_link;
+impl From<ConnectError> for Failure {
+    fn from(no_link: ConnectError) -> Self {
+        let (ConnectError::Closed(failure) | ConnectError::Refused(_, failure) | ConnectError::Other(failure)) =
+            no_link;
         failure
     }
 }
@@ -74,46 +75,47 @@ impl Link {
         who: &'static str,
         mut stream: Box<dyn Stream>,
         connect: &ConnectOut<'_>,
-    ) -> Result<Self, NoLink> {
-        let wrong = |why: String| NoLink::Other(Failure::misconfigured(why));
+    ) -> Result<Self, ConnectError> {
+        let wrong = |why: String| ConnectError::Other(Failure::misconfigured(why));
         let mut output = Vec::new();
         if !client::connect(&mut output, connect) {
             return Err(wrong("client id, user name or password has more than 65535 bytes".into()));
         }
-        let closed =
-            |how: String| NoLink::Closed(Failure::later(format!("{who} closed the connection before CONNACK{how}")));
+        let closed = |how: String| {
+            ConnectError::Closed(Failure::later(format!("{who} closed the connection before CONNACK{how}")))
+        };
         let broken = |error: io::Error| closed(format!(": {error}"));
         stream.write_all(&output).await.map_err(broken)?;
         stream.flush().await.map_err(broken)?;
-        let mut input = BytesMut::with_capacity(READ);
+        let mut input = BytesMut::with_capacity(READ_SIZE);
         let len = loop {
             if stream.read_buf(&mut input).await.map_err(broken)? == 0 {
                 return Err(closed(String::new()));
             }
-            match client::frame_of_server(&input, &ANYTHING) {
+            match client::frame_of_server(&input, &PROTOCOL_LIMITS) {
                 Ok(Framed::Packet { len }) => break len,
-                Ok(Framed::Incomplete { .. }) if input.len() < LARGEST_CONNACK => {}
+                Ok(Framed::Incomplete { .. }) if input.len() < MAX_CONNACK_SIZE => {}
                 _ => return Err(wrong(format!("{who} does not answer in MQTT: check address and port"))),
             }
         };
-        let terms = match client::decode_of_server(connect.version, &input[..len], &ANYTHING) {
+        let terms = match client::decode_of_server(connect.version, &input[..len], &PROTOCOL_LIMITS) {
             Ok(ServerPacket::ConnAck(terms)) if terms.code == 0 => Connected { reason_string: None, ..terms },
-            Ok(ServerPacket::ConnAck(terms)) => return Err(refused(who, connect.version, &terms)),
+            Ok(ServerPacket::ConnAck(terms)) => return Err(connack_error(who, connect.version, &terms)),
             Ok(_) => return Err(wrong(format!("{who} sent another packet before CONNACK"))),
             Err(violation) => return Err(wrong(format!("{who} sent an invalid CONNACK: {violation}"))),
         };
         input.advance(len);
         let ((reader, writer), now) = (tokio::io::split(stream), Instant::now());
         Ok(Self {
-            who,
+            peer_name: who,
             version: connect.version,
             ping_after: Duration::from_secs(terms.server_keep_alive.unwrap_or(connect.keep_alive).into()) / 2,
             terms,
             input,
             output: Vec::new(),
-            taken: 0,
+            output_pos: 0,
             written: 0,
-            is_held: false,
+            is_paused: false,
             reader,
             writer,
             is_flushed: true,
@@ -125,12 +127,12 @@ impl Link {
 
     /// The value of `written` once the present output is written.
     pub(super) const fn end_of_output(&self) -> u64 {
-        self.written + (self.output.len() - self.taken) as u64
+        self.written + (self.output.len() - self.output_pos) as u64
     }
 
     /// Whether the beginning of a packet has arrived.
     pub(super) fn is_receiving(&self) -> bool {
-        !self.input.is_empty() && !self.is_held
+        !self.input.is_empty() && !self.is_paused
     }
 
     pub(super) fn acknowledge(&mut self, kind: AckKind, id: PacketId) {
@@ -142,15 +144,19 @@ impl Link {
     /// # Errors
     /// The server has ended the connection, or violates the protocol.
     pub(super) fn packets(&mut self, mut takes: impl FnMut(ServerPacket<'_>) -> bool) -> Result<bool, Failure> {
-        let (who, mut at) = (self.who, 0);
+        let (who, mut at) = (self.peer_name, 0);
         let invalid = |violation| Failure::later(format!("{who} sent an invalid packet: {violation}"));
-        self.is_held = false;
-        while let Framed::Packet { len } = client::frame_of_server(&self.input[at..], &ANYTHING).map_err(invalid)? {
-            match client::decode_of_server(self.version, &self.input[at..at + len], &ANYTHING).map_err(invalid)? {
-                ServerPacket::Disconnect(code, text) => return Err(closed(who, code, text)),
-                packet => self.is_held = !takes(packet),
+        self.is_paused = false;
+        while let Framed::Packet { len } =
+            client::frame_of_server(&self.input[at..], &PROTOCOL_LIMITS).map_err(invalid)?
+        {
+            match client::decode_of_server(self.version, &self.input[at..at + len], &PROTOCOL_LIMITS)
+                .map_err(invalid)?
+            {
+                ServerPacket::Disconnect(code, text) => return Err(disconnect_failure(who, code, text)),
+                packet => self.is_paused = !takes(packet),
             }
-            if self.is_held {
+            if self.is_paused {
                 break;
             }
             at += len;
@@ -161,9 +167,19 @@ impl Link {
 
     /// Reads or writes once. Nothing is lost if the future is dropped.
     pub(super) async fn exchange(&mut self) -> Result<(), Failure> {
-        let Self { who, reader, writer, input, output, taken, is_flushed, is_held, .. } = self;
+        let Self {
+            peer_name: who,
+            reader,
+            writer,
+            input,
+            output,
+            output_pos: taken,
+            is_flushed,
+            is_paused: is_held,
+            ..
+        } = self;
         let has_output = !output.is_empty() || !*is_flushed;
-        input.reserve(if *is_held { 0 } else { READ });
+        input.reserve(if *is_held { 0 } else { READ_SIZE });
         let done = tokio::select! {
             read = reader.read_buf(input), if !*is_held => {
                 self.read_at = Instant::now();
@@ -207,7 +223,7 @@ impl Link {
     pub(super) async fn close(mut self) {
         self.output.extend(DISCONNECT);
         let writing = async {
-            self.writer.write_all(&self.output[self.taken..]).await?;
+            self.writer.write_all(&self.output[self.output_pos..]).await?;
             self.writer.shutdown().await
         };
         let mut nowhere = tokio::io::sink();
@@ -232,7 +248,7 @@ pub(super) fn message_of(publish: &Publish<'_>, now: Time) -> Message {
 }
 
 /// Describes a DISCONNECT from a server.
-fn closed(who: &str, code: u8, text: Option<&str>) -> Failure {
+fn disconnect_failure(who: &str, code: u8, text: Option<&str>) -> Failure {
     let reason = ReasonCode::from_byte(code).unwrap_or(ReasonCode::UnspecifiedError);
     let kind = match code {
         // Malformed, protocol error, not authorized, topic, size, payload, RETAIN, QoS.
@@ -240,15 +256,18 @@ fn closed(who: &str, code: u8, text: Option<&str>) -> Failure {
         0x00 | 0x80 | 0x83 | 0x8F | 0x9E | 0xA1 | 0xA2 => Kind::Unclear,
         _ => Kind::Later(None),
     };
-    Failure::new(kind, format!("{who} closed the connection: {}", text.map_or_else(|| reason.text().to_owned(), shown)))
+    Failure::new(
+        kind,
+        format!("{who} closed the connection: {}", text.map_or_else(|| reason.text().to_owned(), escape_for_log)),
+    )
 }
 
-fn refused(who: &str, version: Version, connected: &Connected<'_>) -> NoLink {
+fn connack_error(who: &str, version: Version, connected: &Connected<'_>) -> ConnectError {
     let reason = client::connack_reason(version, connected.code);
-    let text = connected.reason_string.map_or_else(|| reason.text().to_owned(), shown);
+    let text = connected.reason_string.map_or_else(|| reason.text().to_owned(), escape_for_log);
     let remedy = match reason {
         ReasonCode::UnsupportedProtocolVersion if version == Version::V5 => ": set protocol = \"3.1.1\"",
         _ => "",
     };
-    NoLink::Refused(reason, Failure::later(format!("{who} refuses the connection: {text}{remedy}")))
+    ConnectError::Refused(reason, Failure::later(format!("{who} refuses the connection: {text}{remedy}")))
 }

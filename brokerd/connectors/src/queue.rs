@@ -29,8 +29,8 @@ const LOAD_TIMEOUT: Duration = Duration::from_secs(80);
 /// The identifier of a subscription whose retained messages are not queued yet.
 const INCOMPLETE: u32 = 2;
 /// The packet identifiers for subscriptions of topic mappings and of notes. Their acknowledgements arrive in order.
-const OF_LINE: PacketId = PacketId::MAX;
-const OF_NOTE: PacketId = PacketId::MIN.saturating_add(u16::MAX - 2);
+const MAPPING_PACKET_ID: PacketId = PacketId::MAX;
+const NOTE_PACKET_ID: PacketId = PacketId::MIN.saturating_add(u16::MAX - 2);
 
 /// What this broker accepts from a client.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -77,10 +77,10 @@ pub(super) async fn connect(shared: &Shared, session: &str, window: u16) -> Resu
     Ok(link.map_err(|_| Failure::later("this broker is silent"))??)
 }
 
-struct Line {
+struct Mapping {
     qos: Qos,
     /// The identifier once the retained messages are queued.
-    complete: u32,
+    complete_id: u32,
     /// The current subscription identifier, or 0.
     identifier: u32,
     is_replaying: bool,
@@ -88,20 +88,25 @@ struct Line {
 
 /// The configured subscriptions, and the session's other subscriptions.
 struct Subscriptions {
-    lines: BTreeMap<String, Line>,
-    former: Vec<Arc<str>>,
+    mappings: BTreeMap<String, Mapping>,
+    obsolete: Vec<Arc<str>>,
     notes: Vec<Note>,
 }
 
 impl Subscriptions {
     /// Also returns whether the session is on this node.
     async fn read(shared: &Shared, bridge: &Bridge) -> (Self, bool) {
-        let mut lines: BTreeMap<String, Line> = BTreeMap::new();
+        let mut lines: BTreeMap<String, Mapping> = BTreeMap::new();
         for line in bridge.lines().iter().filter(|line| line.goes_out) {
             // Other targets have no retained messages that a new address or prefix could lack.
-            let digest = super::digest(&format!("{} {}", super::target_of(bridge), line.there.filter)) as u32;
+            let digest = super::digest(&format!("{} {}", super::target_id(bridge), line.there.filter)) as u32;
             let complete = if bridge.target == Target::Mqtt { digest >> 5 | 1 << 27 } else { 1 };
-            let wanted = Line { qos: line.qos.min(Qos::AtLeastOnce), complete, identifier: 0, is_replaying: false };
+            let wanted = Mapping {
+                qos: line.qos.min(Qos::AtLeastOnce),
+                complete_id: complete,
+                identifier: 0,
+                is_replaying: false,
+            };
             lines.entry(line.here.filter.clone()).or_insert(wanted);
         }
         let present = shared.workers.subscriptions_of(&bridge.session()).await;
@@ -116,15 +121,15 @@ impl Subscriptions {
                 (None, None) => former.push(present.filter.clone()),
             }
         }
-        (Self { lines, former, notes }, present.is_some())
+        (Self { mappings: lines, obsolete: former, notes }, present.is_some())
     }
 }
 
 pub(super) struct Queue {
     pub(super) link: Link,
-    lines: BTreeMap<String, Line>,
+    mappings: BTreeMap<String, Mapping>,
     /// The filters that wait for their SUBACK.
-    asked: VecDeque<String>,
+    pending: VecDeque<String>,
     pub(super) limits: Limits,
     window: u16,
 }
@@ -133,7 +138,7 @@ impl Queue {
     /// Makes sure that the session with its subscriptions exists, so that messages wait in it from now on.
     pub(super) async fn prepare(shared: &Shared, bridge: &Bridge) -> Result<(), Failure> {
         let (present, exists) = Subscriptions::read(shared, bridge).await;
-        if exists && present.former.is_empty() && present.lines.values().all(|line| line.identifier != 0) {
+        if exists && present.obsolete.is_empty() && present.mappings.values().all(|line| line.identifier != 0) {
             return Ok(());
         }
         let (mut queue, _) = Self::open(shared, bridge, 1).await?;
@@ -142,10 +147,10 @@ impl Queue {
                 let mut refusal = None;
                 // A message stays in the session until it is acknowledged.
                 queue.link.packets(|packet| {
-                    refusal = refusal.take().or_else(|| check_answer(&mut queue.asked, &packet).err());
+                    refusal = refusal.take().or_else(|| check_suback(&mut queue.pending, &packet).err());
                     true
                 })?;
-                if refusal.is_some() || queue.asked.is_empty() {
+                if refusal.is_some() || queue.pending.is_empty() {
                     return refusal.map_or(Ok(()), Err);
                 }
                 queue.link.exchange().await?;
@@ -158,12 +163,12 @@ impl Queue {
 
     pub(super) async fn open(shared: &Shared, bridge: &Bridge, window: u16) -> Result<(Self, Vec<Note>), Failure> {
         let link = connect(shared, &bridge.session(), window).await?;
-        let (Subscriptions { lines, former, notes }, _) = Subscriptions::read(shared, bridge).await;
-        let mut queue = Self { link, lines, asked: <_>::default(), limits: *shared.limits.lock(), window };
+        let (Subscriptions { mappings: lines, obsolete: former, notes }, _) = Subscriptions::read(shared, bridge).await;
+        let mut queue = Self { link, mappings: lines, pending: <_>::default(), limits: *shared.limits.lock(), window };
         queue.subscribe(RetainHandling::Never, |line| (line.identifier == 0).then_some(INCOMPLETE));
         // Unsubscribe last, so that no message of a changed mapping is missed.
         for filter in former {
-            client::unsubscribe(&mut queue.link.output, Version::V5, OF_LINE, &[&filter]);
+            client::unsubscribe(&mut queue.link.output, Version::V5, MAPPING_PACKET_ID, &[&filter]);
         }
         Ok((queue, notes))
     }
@@ -176,41 +181,41 @@ impl Queue {
     }
 
     /// Subscribes again to each mapping for which `identifier` returns a value.
-    fn subscribe(&mut self, retained: RetainHandling, identifier: impl Fn(&Line) -> Option<u32>) {
-        for (filter, line) in &mut self.lines {
+    fn subscribe(&mut self, retained: RetainHandling, identifier: impl Fn(&Mapping) -> Option<u32>) {
+        for (filter, line) in &mut self.mappings {
             let Some(identifier) = identifier(line) else { continue };
             (line.identifier, line.is_replaying) = (identifier, retained == RetainHandling::Always);
             let subscription = SubscribeOut { filter, qos: line.qos, retained, identifier };
-            client::subscribe_one(&mut self.link.output, Version::V5, OF_LINE, &subscription);
-            self.asked.push_back(filter.clone());
+            client::subscribe_one(&mut self.link.output, Version::V5, MAPPING_PACKET_ID, &subscription);
+            self.pending.push_back(filter.clone());
         }
     }
 
     pub(super) fn resend_retained(&mut self, of_all: bool) {
-        let is_due = |line: &Line| of_all || line.identifier != line.complete && !line.is_replaying;
+        let is_due = |line: &Mapping| of_all || line.identifier != line.complete_id && !line.is_replaying;
         self.subscribe(RetainHandling::Always, |line| is_due(line).then_some(INCOMPLETE));
     }
 
     /// Whether a subscription of [`Self::resend_retained`] still awaits its SUBACK.
-    pub(super) fn is_asking(&self) -> bool {
-        !self.asked.is_empty()
+    pub(super) fn awaits_suback(&self) -> bool {
+        !self.pending.is_empty()
     }
 
     /// Records that the retained messages are in the queue.
     pub(super) fn complete_retained(&mut self) {
-        self.subscribe(RetainHandling::Never, |line| line.is_replaying.then_some(line.complete));
+        self.subscribe(RetainHandling::Never, |line| line.is_replaying.then_some(line.complete_id));
     }
 
-    pub(super) fn note(&mut self, note: &Note) {
+    pub(super) fn store_note(&mut self, note: &Note) {
         let (filter, mut packet) = (&*format!("{BRIDGE_NOTES}{}", note.filter), Vec::new());
         if note.fingerprint == 0 {
-            client::unsubscribe(&mut packet, Version::V5, OF_NOTE, &[filter]);
+            client::unsubscribe(&mut packet, Version::V5, NOTE_PACKET_ID, &[filter]);
         } else {
             let (qos, retained, identifier) = (Qos::AtMostOnce, RetainHandling::Never, note.fingerprint);
             client::subscribe_one(
                 &mut packet,
                 Version::V5,
-                OF_NOTE,
+                NOTE_PACKET_ID,
                 &SubscribeOut { filter, qos, retained, identifier },
             );
         }
@@ -221,15 +226,15 @@ impl Queue {
     }
 
     /// Passes received packets to the state machine. Returns whether there were any.
-    pub(super) fn report(&mut self, machine: &mut Machine, shared: &Shared, now: Time) -> Result<bool, Failure> {
+    pub(super) fn feed_packets(&mut self, machine: &mut Machine, shared: &Shared, now: Time) -> Result<bool, Failure> {
         let mut refusal = None;
         let has_news = self.link.packets(|packet| {
             match packet {
                 ServerPacket::Publish(_) if !machine.reads_queue() => return false,
                 ServerPacket::Publish(publish) => machine.queued(publish.packet_id, envelope_of(&publish, now)),
                 ServerPacket::Ack(ack) if ack.kind == AckKind::PubComp => machine.completed(ack.packet_id),
-                ServerPacket::Ack(ack) => machine.published(ack.packet_id, judge(&ack, shared)),
-                other => refusal = refusal.take().or_else(|| check_answer(&mut self.asked, &other).err()),
+                ServerPacket::Ack(ack) => machine.published(ack.packet_id, check_ack(&ack, shared)),
+                other => refusal = refusal.take().or_else(|| check_suback(&mut self.pending, &other).err()),
             }
             true
         })?;
@@ -237,14 +242,14 @@ impl Queue {
     }
 }
 
-fn check_answer(asked: &mut VecDeque<String>, packet: &ServerPacket<'_>) -> Result<(), Failure> {
-    let ServerPacket::SubAck(OF_LINE, codes) = packet else { return Ok(()) };
+fn check_suback(asked: &mut VecDeque<String>, packet: &ServerPacket<'_>) -> Result<(), Failure> {
+    let ServerPacket::SubAck(MAPPING_PACKET_ID, codes) = packet else { return Ok(()) };
     let (filter, [code @ 0x80..=0xFF]) = (asked.pop_front().unwrap_or_default(), codes) else { return Ok(()) };
     let reason = ReasonCode::from_byte(*code).unwrap_or(ReasonCode::UnspecifiedError).text();
     Err(Failure::misconfigured(format!("this broker refuses the subscription to `{filter}`: {reason}")))
 }
 
-fn judge(ack: &Ack<'_>, shared: &Shared) -> Result<(), Failure> {
+fn check_ack(ack: &Ack<'_>, shared: &Shared) -> Result<(), Failure> {
     let text = ack.reason.text();
     let is_about_message = match ack.reason {
         reason if !reason.is_error() => return Ok(()),

@@ -12,7 +12,7 @@ use mqtt::packet::{Ack, AckKind};
 use mqtt::{PacketId, Qos, ReasonCode, Time, Version};
 use tokio::time::Instant;
 
-use super::link::{Link, NoLink, message_of};
+use super::link::{ConnectError, Link, message_of};
 use super::queue::Limits;
 use super::target;
 
@@ -29,15 +29,20 @@ pub(super) struct Remote {
     pub(super) link: Link,
     /// Whether this is a 3.1.1 connection without the bridge flag.
     pub(super) is_plain: bool,
-    flight: VecDeque<Sent>,
+    inflight: VecDeque<Sent>,
     last_id: PacketId,
     /// The link's `written` and `read_at` when packets were last passed to the state machine.
     seen: (u64, Instant),
     properties: Vec<u8>,
 }
 
-async fn log_in(bridge: &Bridge, address: &BridgeAddress, limits: Limits, is_plain: bool) -> Result<Remote, NoLink> {
-    let password = target::password(bridge).await.map_err(NoLink::Other)?;
+async fn log_in(
+    bridge: &Bridge,
+    address: &BridgeAddress,
+    limits: Limits,
+    is_plain: bool,
+) -> Result<Remote, ConnectError> {
+    let password = target::password(bridge).await.map_err(ConnectError::Other)?;
     let connect = ConnectOut {
         version: if bridge.is_v5 { Version::V5 } else { Version::V311 },
         is_bridge: !is_plain,
@@ -52,7 +57,7 @@ async fn log_in(bridge: &Bridge, address: &BridgeAddress, limits: Limits, is_pla
         is_clean: bridge.clean_session,
         will: bridge.state_topic.as_deref().map(|topic| (topic, &b"0"[..])),
     };
-    let stream = target::open_stream(bridge, address).await.map_err(NoLink::Other)?;
+    let stream = target::open_stream(bridge, address).await.map_err(ConnectError::Other)?;
     let link = Link::open("the other broker", stream, &connect).await?;
     if link.terms.maximum_qos == Qos::AtMostOnce
         && bridge.topics.iter().any(|line| line.goes_out && line.qos > Qos::AtMostOnce)
@@ -60,11 +65,11 @@ async fn log_in(bridge: &Bridge, address: &BridgeAddress, limits: Limits, is_pla
         tracing::warn!(bridge = bridge.name, "the other broker allows only QoS 0: a broken connection loses messages");
     }
     let seen = (0, link.read_at);
-    Ok(Remote { link, is_plain, flight: VecDeque::new(), last_id: PacketId::MAX, seen, properties: Vec::new() })
+    Ok(Remote { link, is_plain, inflight: VecDeque::new(), last_id: PacketId::MAX, seen, properties: Vec::new() })
 }
 
 /// Refuses topic mappings that would loop through a broker that does not recognize the bridge.
-fn check_plain(bridge: &Bridge) -> Result<(), Failure> {
+fn check_loops(bridge: &Bridge) -> Result<(), Failure> {
     let lines = || bridge.topics.iter();
     let returns = |out: &str| lines().any(|line| line.comes_in && overlap(&line.there.filter, out));
     let cause = if bridge.try_private { "knows no bridges" } else { "is not told of the bridge (try_private = false)" };
@@ -89,7 +94,7 @@ impl Remote {
         let log_in = |is_plain| log_in(bridge, address, limits, is_plain);
         if bridge.is_v5 {
             return log_in(false).await.map_err(|no_link| match no_link {
-                NoLink::Closed(failure) => {
+                ConnectError::Closed(failure) => {
                     Failure::later(format!("{failure}; if it has no MQTT 5.0, set protocol = \"3.1.1\""))
                 }
                 other => other.into(),
@@ -97,9 +102,9 @@ impl Remote {
         }
         if bridge.try_private && !is_plain {
             match log_in(false).await {
-                Err(NoLink::Refused(ReasonCode::UnsupportedProtocolVersion, _)) => {}
+                Err(ConnectError::Refused(ReasonCode::UnsupportedProtocolVersion, _)) => {}
                 // RabbitMQ refuses by closing. So does a proxy whose broker is starting, so the bridge tries twice.
-                Err(NoLink::Closed(_)) => {
+                Err(ConnectError::Closed(_)) => {
                     let plain = log_in(true).await?;
                     if bridge.topics.iter().all(|line| !line.comes_in) {
                         return Ok(plain);
@@ -107,7 +112,7 @@ impl Remote {
                     let had_session = plain.link.terms.session_present;
                     plain.link.close().await;
                     let mut remote = match log_in(false).await {
-                        Err(_) => check_plain(bridge).map(|()| log_in(true))?.await?,
+                        Err(_) => check_loops(bridge).map(|()| log_in(true))?.await?,
                         Ok(remote) => remote,
                     };
                     remote.link.terms.session_present &= had_session;
@@ -116,7 +121,7 @@ impl Remote {
                 other => return Ok(other?),
             }
         }
-        check_plain(bridge)?;
+        check_loops(bridge)?;
         Ok(log_in(true).await?)
     }
 
@@ -134,7 +139,7 @@ impl Remote {
         loop {
             self.last_id = self.last_id.checked_add(1).unwrap_or(PacketId::MIN);
             // Only the oldest message can wait for a whole cycle of identifiers.
-            if self.flight.front().is_none_or(|oldest| oldest.id != Some(self.last_id)) {
+            if self.inflight.front().is_none_or(|oldest| oldest.id != Some(self.last_id)) {
                 return self.last_id;
             }
         }
@@ -186,7 +191,7 @@ impl Remote {
         if !codec::publish(&mut self.link.output, version, &publish) {
             return Err(Failure::new(Kind::Refused, "its topic is too long with the prefix"));
         }
-        self.flight.push_back(Sent { id, number: outgoing.number, end: self.link.end_of_output() });
+        self.inflight.push_back(Sent { id, number: outgoing.number, end: self.link.end_of_output() });
         Ok(())
     }
 
@@ -201,8 +206,8 @@ impl Remote {
     }
 
     /// Reports completed writes and received packets to the state machine. Returns whether there were any.
-    pub(super) fn report(&mut self, machine: &mut Machine, now: Time) -> Result<bool, Failure> {
-        let Self { link, flight, seen, .. } = self;
+    pub(super) fn feed_packets(&mut self, machine: &mut Machine, now: Time) -> Result<bool, Failure> {
+        let Self { link, inflight: flight, seen, .. } = self;
         let (written, read_at) = std::mem::replace(seen, (link.written, link.read_at));
         let mut has_news = false;
         if link.written > written {
@@ -235,7 +240,7 @@ impl Remote {
                 ServerPacket::Ack(ack) => {
                     let at = flight.iter().position(|sent| sent.id == Some(ack.packet_id));
                     if let Some(sent) = at.and_then(|at| flight.remove(at)) {
-                        machine.answered(&[sent.number], judge(&ack));
+                        machine.answered(&[sent.number], check_ack(&ack));
                     }
                 }
                 ServerPacket::SubAck(_, [0..0x80]) => machine.subscribed(Ok(())),
@@ -258,14 +263,14 @@ impl Remote {
     /// # Errors
     /// The other broker is silent. While messages are in flight, the machine's timeout applies instead.
     pub(super) fn keep_alive(&mut self, timeout: Duration) -> Result<(), Failure> {
-        if self.link.keep_alive(Instant::now()) > timeout && self.flight.is_empty() {
+        if self.link.keep_alive(Instant::now()) > timeout && self.inflight.is_empty() {
             return Err(Failure::later("the other broker is silent"));
         }
         Ok(())
     }
 }
 
-fn judge(ack: &Ack<'_>) -> Result<(), Failure> {
+fn check_ack(ack: &Ack<'_>) -> Result<(), Failure> {
     let text = ack.reason.text();
     match ack.reason {
         ReasonCode::NotAuthorized

@@ -18,14 +18,14 @@ use super::status::Status;
 const STANDBY_INTERVAL: Duration = Duration::from_secs(1);
 
 /// An operator's query or command.
-pub(super) type Order = Box<dyn FnOnce(&mut Machine) + Send>;
+pub(super) type Command = Box<dyn FnOnce(&mut Machine) + Send>;
 
 pub(super) struct Runner {
     pub(super) bridge: Arc<Bridge>,
     pub(super) settings: Settings,
     pub(super) shared: Arc<Shared>,
     pub(super) status: Arc<Status>,
-    pub(super) orders: mpsc::Receiver<Order>,
+    pub(super) commands: mpsc::Receiver<Command>,
     pub(super) stop: CancellationToken,
 }
 
@@ -39,7 +39,7 @@ impl Runner {
                 Driver::new(&mut self).run().await;
                 self.status.restart_counting();
             } else {
-                while self.orders.try_recv().is_ok() {} // their senders learn that no machine runs here
+                while self.commands.try_recv().is_ok() {} // their senders learn that no machine runs here
                 let _ = timeout(STANDBY_INTERVAL, stop.cancelled()).await;
             }
         }
@@ -47,11 +47,11 @@ impl Runner {
 
     async fn prepare(&self) -> bool {
         if !self.shared.is_here(&self.bridge).await {
-            self.status.standby();
+            self.status.set_standby();
             return false;
         }
-        self.status.starting();
+        self.status.set_starting();
         let prepared = Queue::prepare(&self.shared, &self.bridge).await;
-        prepared.inspect_err(|failure| self.status.cannot_start(&self.bridge.name, &failure.why)).is_ok()
+        prepared.inspect_err(|failure| self.status.set_start_failed(&self.bridge.name, &failure.why)).is_ok()
     }
 }

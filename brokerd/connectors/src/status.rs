@@ -1,7 +1,7 @@
 //! The state of a bridge, for operators. The list, the metrics and the alarms all read it.
 
 use bridge::{Counters, Direction, Health};
-use brokerd_base::http_client::shown;
+use brokerd_base::http_client::escape_for_log;
 use brokerd_base::time::wall_millis;
 use brokerd_config::Bridge;
 use brokerd_engine::worker::BridgeQueue;
@@ -20,7 +20,7 @@ struct Inner {
     state: State,
     /// The counters of the state machines that have ended, and of the current one.
     earlier: Counters,
-    present: Counters,
+    current: Counters,
     /// The messages that the current session has dropped.
     dropped_by_queue: u64,
     logged_at: Option<Time>,
@@ -80,13 +80,13 @@ impl State {
 
 impl Status {
     pub(super) fn state(&self) -> State {
-        let Inner { state, earlier, present, dropped_by_queue, .. } = &*self.0.lock();
+        let Inner { state, earlier, current: present, dropped_by_queue, .. } = &*self.0.lock();
         let Counters { sent, received, refused, dropped } = sum(earlier, present);
         State { sent, received, refused, dropped: dropped + dropped_by_queue, ..state.clone() }
     }
 
     pub(super) fn update(&self, bridge: &Bridge, health: Health<'_>, now: Time) {
-        let Inner { state, present, logged_at, .. } = &mut *self.0.lock();
+        let Inner { state, current: present, logged_at, .. } = &mut *self.0.lock();
         let (was_up, name) = (state.phase == Phase::Up, &*bridge.name);
         // The reason changes with the topic of each refused message.
         let may_log = was_up || logged_at.is_none_or(|at| now.since(at) >= LOG_INTERVAL);
@@ -102,7 +102,11 @@ impl Status {
         if has_refused || state.rejected != health.rejected as u64 {
             let last = health.last_rejected.map(|letter| {
                 let way = if letter.direction == Direction::Out { "outgoing" } else { "incoming" };
-                format!("an {way} message with the topic `{}`: {}", shown(letter.envelope.message.topic()), letter.why)
+                format!(
+                    "an {way} message with the topic `{}`: {}",
+                    escape_for_log(letter.envelope.message.topic()),
+                    letter.why
+                )
             });
             state.last_rejected = last.unwrap_or_default();
         }
@@ -120,19 +124,19 @@ impl Status {
 
     /// Keeps the counters of a machine that has ended.
     pub(super) fn restart_counting(&self) {
-        let Inner { earlier, present, .. } = &mut *self.0.lock();
+        let Inner { earlier, current: present, .. } = &mut *self.0.lock();
         *earlier = sum(earlier, &std::mem::take(present));
     }
 
     /// Records that this node runs the bridge, before the first connection succeeds or fails.
-    pub(super) fn starting(&self) {
+    pub(super) fn set_starting(&self) {
         let state = &mut self.0.lock().state;
         if state.phase != Phase::Down {
             state.enter(Phase::Down, "it has not connected yet");
         }
     }
 
-    pub(super) fn cannot_start(&self, name: &str, why: &str) {
+    pub(super) fn set_start_failed(&self, name: &str, why: &str) {
         let state = &mut self.0.lock().state;
         state.alarm = Some(why.to_owned());
         if state.enter(Phase::Down, why) {
@@ -140,14 +144,14 @@ impl Status {
         }
     }
 
-    pub(super) fn standby(&self) {
+    pub(super) fn set_standby(&self) {
         let state = &mut self.0.lock().state;
         if state.enter(Phase::Elsewhere, "") {
             *state = State { since: state.since, ..State::default() };
         }
     }
 
-    pub(super) fn counted(&self, queue: BridgeQueue, oldest: Option<u64>) {
+    pub(super) fn record_queue(&self, queue: BridgeQueue, oldest: Option<u64>) {
         let Inner { state, earlier, dropped_by_queue, .. } = &mut *self.0.lock();
         if queue.dropped < *dropped_by_queue {
             earlier.dropped += *dropped_by_queue; // a new session counts from 0

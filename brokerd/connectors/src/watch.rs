@@ -4,7 +4,7 @@ use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use brokerd_base::alarms::{Board, Description, Found};
+use brokerd_base::alarms::{AlarmCause, Board, Description};
 use brokerd_config::Bridge;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
@@ -13,8 +13,8 @@ use super::{Bridges, State};
 
 const INTERVAL: Duration = Duration::from_secs(1);
 /// How long a dropped message causes an alarm.
-const DROP_ALARM: Duration = Duration::from_secs(600);
-const NEXT: &str = "brokerctl bridges list";
+const DROP_ALARM_TIME: Duration = Duration::from_secs(600);
+const LIST_COMMAND: &str = "brokerctl bridges list";
 
 pub(super) async fn run(bridges: Arc<Bridges>, alarms: Arc<Board>, stop: CancellationToken) {
     // For each bridge: its dropped messages, and when their number last grew.
@@ -29,9 +29,9 @@ pub(super) async fn run(bridges: Arc<Bridges>, alarms: Arc<Board>, stop: Cancell
             if std::mem::replace(dropped, state.dropped) < state.dropped {
                 *at = Some(now);
             }
-            let has_dropped = at.is_some_and(|at| now - at < DROP_ALARM);
+            let has_dropped = at.is_some_and(|at| now - at < DROP_ALARM_TIME);
             found.extend(
-                [down(bridge, &state), full(bridge, &state, has_dropped), refused(bridge, &state)]
+                [down_alarm(bridge, &state), full_alarm(bridge, &state, has_dropped), refused_alarm(bridge, &state)]
                     .into_iter()
                     .flatten(),
             );
@@ -44,16 +44,16 @@ fn percent(bridge: &Bridge, state: &State) -> u64 {
     (state.waiting_bytes * 100 / bridge.queue_bytes as u64).min(100)
 }
 
-fn down(bridge: &Bridge, state: &State) -> Option<Found> {
+fn down_alarm(bridge: &Bridge, state: &State) -> Option<AlarmCause> {
     let what = Description::new(
         format!("the bridge {} is down: {}", bridge.name, state.alarm.as_ref()?),
         "Fix the target, or correct the bridge's settings. The bridge tries again automatically.",
     );
     let what = what.field("queued_messages", state.waiting).field("queue_percent", percent(bridge, state));
-    Some(Found::critical("bridge_down", &bridge.name, what, NEXT))
+    Some(AlarmCause::critical("bridge_down", &bridge.name, what, LIST_COMMAND))
 }
 
-fn full(bridge: &Bridge, state: &State, has_dropped: bool) -> Option<Found> {
+fn full_alarm(bridge: &Bridge, state: &State, has_dropped: bool) -> Option<AlarmCause> {
     let (name, percent) = (&bridge.name, percent(bridge, state));
     let what = if has_dropped {
         let statement = format!("the bridge {name} has dropped messages that expired or had no room");
@@ -67,15 +67,15 @@ fn full(bridge: &Bridge, state: &State, has_dropped: bool) -> Option<Found> {
     } else {
         return None;
     };
-    Some(Found::warning(
+    Some(AlarmCause::warning(
         "bridge_full",
         name,
         what.field("queued_messages", state.waiting).field("queue_percent", percent),
-        NEXT,
+        LIST_COMMAND,
     ))
 }
 
-fn refused(bridge: &Bridge, state: &State) -> Option<Found> {
+fn refused_alarm(bridge: &Bridge, state: &State) -> Option<AlarmCause> {
     let name = &bridge.name;
     if state.rejected > 0 {
         let full = if state.is_dead_letter_queue_full { "full " } else { "" };
@@ -84,12 +84,17 @@ fn refused(bridge: &Bridge, state: &State) -> Option<Found> {
             "Fix the publisher or the receiving side. Then retry the messages, or drop them.",
         );
         let next = format!("brokerctl bridges rejected {name}");
-        return Some(Found::warning("bridge_refused", name, what.field("rejected_messages", state.rejected), next));
+        return Some(AlarmCause::warning(
+            "bridge_refused",
+            name,
+            what.field("rejected_messages", state.rejected),
+            next,
+        ));
     }
-    let (what, _) = state.refusal.as_ref().filter(|(_, at)| at.elapsed() < DROP_ALARM)?;
+    let (what, _) = state.refusal.as_ref().filter(|(_, at)| at.elapsed() < DROP_ALARM_TIME)?;
     let what = Description::new(
         format!("the bridge {name} has dropped {what}"),
         "Check the `topic` lines of all bridges on its way, and the subscriptions at the other broker.",
     );
-    Some(Found::warning("bridge_refused", name, what.field("total_dropped_messages", state.refused), NEXT))
+    Some(AlarmCause::warning("bridge_refused", name, what.field("total_dropped_messages", state.refused), LIST_COMMAND))
 }

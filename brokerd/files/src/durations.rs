@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-const TIME: &str = "a time is a number with the unit ms, s, m, h or d, as in 30s or 2h";
+const FORMAT_HINT: &str = "a time is a number with the unit ms, s, m, h or d, as in 30s or 2h";
 
 /// Parses a duration. A number without a unit means seconds.
 pub fn time(text: &str) -> Result<Duration, String> {
@@ -14,9 +14,9 @@ pub fn time(text: &str) -> Result<Duration, String> {
         "m" => 60_000,
         "h" => 3_600_000,
         "d" => 86_400_000,
-        _ => return Err(TIME.into()),
+        _ => return Err(FORMAT_HINT.into()),
     };
-    let number: u32 = number.parse().map_err(|_| TIME)?;
+    let number: u32 = number.parse().map_err(|_| FORMAT_HINT)?;
     Ok(Duration::from_millis(u64::from(number) * millis))
 }
 
@@ -48,7 +48,7 @@ mod tests {
     }
 
     #[test]
-    fn times_last_up_to_many_days() {
+    fn long_durations_require_a_unit() {
         assert_eq!(lasting("24h"), Ok(Duration::from_secs(86_400)));
         assert_eq!(lasting("30d"), Ok(Duration::from_secs(2_592_000)));
         assert_eq!(lasting("0s"), Ok(Duration::ZERO));

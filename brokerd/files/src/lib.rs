@@ -10,6 +10,6 @@ mod text;
 pub mod tls;
 
 pub use quotes::is_well_quoted;
-pub use read::{Others, read, read_from, read_text, stranger};
+pub use read::{Others, owner_warning, read, read_from, read_text};
 pub use secrets::{is_unfilled, read_secret, read_secrets, secrets};
 pub use text::{decode, hidden, is_hidden, lines};

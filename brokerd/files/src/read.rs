@@ -76,11 +76,11 @@ pub fn read_text(path: &Path, largest: u64, others: Others) -> Result<String, St
 
 /// Warns if a file belongs to neither root nor the user of this process, because its owner can change it at any time.
 #[must_use]
-pub fn stranger(path: &Path) -> Option<String> {
-    estranged(std::fs::metadata(path).ok()?.uid(), rustix::process::geteuid().as_raw())
+pub fn owner_warning(path: &Path) -> Option<String> {
+    check_owner(std::fs::metadata(path).ok()?.uid(), rustix::process::geteuid().as_raw())
 }
 
-fn estranged(owner: u32, user: u32) -> Option<String> {
+fn check_owner(owner: u32, user: u32) -> Option<String> {
     let why = || format!("belongs to user {owner}, who can change it: run `chown {user}` on it");
     (owner != 0 && owner != user).then(why)
 }
@@ -94,7 +94,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_file_is_refused_where_others_may_do_more_than_it_bears() {
+    fn permissive_file_mode_is_refused() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("file");
         std::fs::write(&path, "text").unwrap();
@@ -115,14 +115,14 @@ mod tests {
     }
 
     #[test]
-    fn a_file_of_somebody_else_than_root_and_this_user_is_told() {
-        assert_eq!((estranged(0, 7), estranged(7, 7)), (None, None));
-        assert_eq!(estranged(7, 0).unwrap(), "belongs to user 7, who can change it: run `chown 0` on it");
-        assert!(estranged(7, 8).is_some());
+    fn foreign_owner_causes_warning() {
+        assert_eq!((check_owner(0, 7), check_owner(7, 7)), (None, None));
+        assert_eq!(check_owner(7, 0).unwrap(), "belongs to user 7, who can change it: run `chown 0` on it");
+        assert!(check_owner(7, 8).is_some());
     }
 
     #[test]
-    fn what_is_no_file_or_too_large_is_refused() {
+    fn missing_irregular_or_large_file_is_refused() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("file");
         assert!(read(&path, 4, Others::Nothing).unwrap_err().starts_with("cannot be read: "));

@@ -6,7 +6,7 @@ use std::path::Path;
 use crate::{Others, hidden, read_text};
 
 /// A secret file has only a few lines.
-const LARGEST: u64 = 64 << 10;
+const MAX_FILE_SIZE: u64 = 64 << 10;
 
 /// Returns the secrets in a file, in order.
 ///
@@ -14,7 +14,7 @@ const LARGEST: u64 = 64 << 10;
 /// The file cannot be read, or a line is not clearly a secret.
 pub fn read_secrets(path: &Path, others: Others) -> Result<Vec<String>, String> {
     let is_missing = || path.parent().is_some_and(|dir| dir.as_os_str().is_empty()) && !path.exists();
-    secrets(&read_text(path, LARGEST, others).map_err(|why| {
+    secrets(&read_text(path, MAX_FILE_SIZE, others).map_err(|why| {
         if is_missing() { format!("{why}: set the path of a file here, not the secret itself") } else { why }
     })?)
 }
@@ -74,7 +74,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_editors_and_people_add_makes_no_other_secret() {
+    fn whitespace_and_comments_are_ignored() {
         for text in [
             "#a1b2 c\nsecret of a site\n",
             "secret of a site",
@@ -101,7 +101,7 @@ mod tests {
     }
 
     #[test]
-    fn one_is_wanted_and_none_or_two_are_refused() {
+    fn read_secret_requires_exactly_one() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("password");
         let read = |text: &str| {

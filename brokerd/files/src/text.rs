@@ -1,4 +1,4 @@
-const MARK: char = '\u{feff}';
+const BOM: char = '\u{feff}';
 
 /// Decodes UTF-8, or UTF-16 with a byte-order mark. Removes the mark and ends all lines with `\n`.
 ///
@@ -8,14 +8,16 @@ pub fn decode(bytes: Vec<u8>) -> Result<String, String> {
     let text = match bytes.as_slice() {
         [0xFF, 0xFE, rest @ ..] => from_utf_16(rest, u16::from_le_bytes)?,
         [0xFE, 0xFF, rest @ ..] => from_utf_16(rest, u16::from_be_bytes)?,
-        _ => String::from_utf8(bytes).map_err(|error| not_utf_8(error.as_bytes(), error.utf8_error().valid_up_to()))?,
+        _ => {
+            String::from_utf8(bytes).map_err(|error| utf_8_error(error.as_bytes(), error.utf8_error().valid_up_to()))?
+        }
     };
     if let Some(at) = text.find('\0') {
-        let line = line_of(&text.as_bytes()[..at]);
+        let line = line_number(&text.as_bytes()[..at]);
         return Err(format!("has a zero byte in line {line}: if it is a text file, save it as UTF-8"));
     }
     // Concatenated files can have a byte-order mark in the middle.
-    let text = if text.contains(MARK) { text.replace(MARK, "") } else { text };
+    let text = if text.contains(BOM) { text.replace(BOM, "") } else { text };
     if !text.contains('\r') {
         return Ok(text);
     }
@@ -32,7 +34,7 @@ pub fn lines(text: &str) -> impl Iterator<Item = (usize, &str)> {
 /// that change the direction of text. The joiners U+200C and U+200D are allowed, because some languages need them.
 #[must_use]
 pub fn is_hidden(c: char) -> bool {
-    let has_no_width = matches!(c, '\u{ad}' | '\u{200b}' | '\u{2060}'..='\u{2064}' | MARK);
+    let has_no_width = matches!(c, '\u{ad}' | '\u{200b}' | '\u{2060}'..='\u{2064}' | BOM);
     let turns = matches!(c, '\u{61c}' | '\u{200e}' | '\u{200f}' | '\u{2028}'..='\u{202e}' | '\u{2066}'..='\u{2069}');
     let is_like_a_blank = matches!(c, '\u{a0}' | '\u{2007}' | '\u{202f}');
     c.is_control() || has_no_width || turns || is_like_a_blank
@@ -51,14 +53,14 @@ fn from_utf_16(bytes: &[u8], unit: fn([u8; 2]) -> u16) -> Result<String, String>
     text.ok_or_else(|| "begins as UTF-16 but is not valid: save it as UTF-8".into())
 }
 
-fn not_utf_8(bytes: &[u8], at: usize) -> String {
+fn utf_8_error(bytes: &[u8], at: usize) -> String {
     let byte = bytes.get(at).copied().unwrap_or_default();
-    let line = line_of(&bytes[..at.min(bytes.len())]);
+    let line = line_number(&bytes[..at.min(bytes.len())]);
     format!("is not UTF-8 text: byte 0x{byte:02X} in line {line}: save it as UTF-8")
 }
 
 /// The number of the line that continues after these bytes.
-fn line_of(before: &[u8]) -> usize {
+fn line_number(before: &[u8]) -> usize {
     before.iter().filter(|byte| **byte == b'\n').count() + 1
 }
 
@@ -69,14 +71,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn one_text_comes_out_however_it_was_saved() {
+    fn encodings_and_line_ends_are_normalized() {
         let text = "a = \"ä\"\n# 𝄞\n";
         let utf_16 = |mark: &[u8], bytes: fn(u16) -> [u8; 2]| {
             mark.iter().copied().chain(text.replace('\n', "\r\n").encode_utf16().flat_map(bytes)).collect::<Vec<u8>>()
         };
         for saved in [
             text.as_bytes().to_vec(),
-            format!("{MARK}{text}").into_bytes(),
+            format!("{BOM}{text}").into_bytes(),
             text.replace("# ", "\u{feff}# ").into_bytes(),
             text.replace('\n', "\r\n").into_bytes(),
             text.replace('\n', "\r").into_bytes(),
@@ -88,12 +90,12 @@ mod tests {
     }
 
     #[test]
-    fn lines_that_say_something_keep_their_numbers() {
+    fn content_lines_keep_their_numbers() {
         assert_eq!(lines("# a\n  \n\u{a0}b c\t\n  # d\ne").collect::<Vec<_>>(), [(3, "b c"), (5, "e")]);
     }
 
     #[test]
-    fn what_nobody_sees_is_named() {
+    fn invisible_characters_are_named() {
         assert_eq!(hidden("Zürich 東京\u{3000}\u{200c}"), None);
         for (text, named) in [("a\r", "U+000D"), ("a\u{a0}b", "U+00A0"), ("\u{202e}", "U+202E"), ("\u{85}", "U+0085")] {
             assert!(hidden(text).unwrap().ends_with(named), "{named}");
@@ -101,7 +103,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_text_is_refused_with_its_line() {
+    fn invalid_text_is_refused_with_line() {
         for (saved, wanted) in [
             (b"a\nb\xE4\n".to_vec(), "byte 0xE4 in line 2: save it as UTF-8"),
             (b"a\0b\0".to_vec(), "zero byte in line 1"),

@@ -1,6 +1,6 @@
 //! Alarms about quorum, replicas and stores, with what an operator can do about each.
 
-use brokerd_base::alarms::{Description, Found, named};
+use brokerd_base::alarms::{AlarmCause, Description, command_with_name};
 use brokerd_base::registry::Service;
 
 use super::node::{Handoff, Role, State};
@@ -32,7 +32,7 @@ impl Handoff {
     pub(super) fn report_alarms(&self) {
         let mut state = self.state.lock();
         state.lost.retain(|(_, since)| since.elapsed() < timeouts::LOSS_ALARM);
-        let mut found: Vec<Found> = self.no_quorum(&state).into_iter().chain(self.no_replica()).collect();
+        let mut found: Vec<AlarmCause> = self.no_quorum(&state).into_iter().chain(self.no_replica()).collect();
         for store in
             state.saved.view.iter().filter(|_| state.service == Service::Degraded).flat_map(|view| view.offline())
         {
@@ -41,7 +41,8 @@ impl Handoff {
                 .as_ref()
                 .map(|replica| format!(", or start `{}` and give it disk space", replica.node))
                 .unwrap_or_default();
-            let removal = named("brokerctl cluster force-leave", &store.node, "brokerctl cluster force-leave NAME");
+            let removal =
+                command_with_name("brokerctl cluster force-leave", &store.node, "brokerctl cluster force-leave NAME");
             let what = Description::new(
                 format!(
                     "no node has the sessions of `{}`: messages for them are refused, and so are unknown persistent sessions",
@@ -52,7 +53,7 @@ impl Handoff {
                     store.node
                 ),
             );
-            found.push(Found::critical("store_offline", &store.node, what, STATUS_COMMAND));
+            found.push(AlarmCause::critical("store_offline", &store.node, what, STATUS_COMMAND));
         }
         for (node, _) in &state.lost {
             let what = Description::new(
@@ -61,38 +62,39 @@ impl Handoff {
                 ),
                 "The cluster goes on with what is left. Have publishers repeat what they can, and import a backup if you have one.",
             );
-            found.push(Found::critical("store_lost", node, what, STATUS_COMMAND));
+            found.push(AlarmCause::critical("store_lost", node, what, STATUS_COMMAND));
         }
         // After a restart of all nodes, only the view knows of absent witnesses.
         let contacts = self.parts.network.contacts();
         let witnesses = state.saved.view.iter().filter(|_| state.service.is_serving()).flat_map(|view| &view.witnesses);
         for node in witnesses.map(|it| &it.name).filter(|name| contacts.iter().all(|contact| contact.name != **name)) {
-            let removal = named("brokerctl cluster force-leave", node, "brokerctl cluster force-leave NAME");
+            let removal =
+                command_with_name("brokerctl cluster force-leave", node, "brokerctl cluster force-leave NAME");
             let what = Description::new(
                 format!("`{node}` has not returned, so the cluster may not survive another failure"),
                 format!("Start `{node}`. If it is gone for good, run `{removal}`."),
             );
-            found.push(Found::warning("member_down", node, what, STATUS_COMMAND));
+            found.push(AlarmCause::warning("member_down", node, what, STATUS_COMMAND));
         }
         if state.conflict_at.is_some_and(|at| at.elapsed() < timeouts::LOSS_ALARM) {
             let what = Description::new(
                 "two nodes have disagreed about the members of the cluster: sessions or messages may be lost",
                 "Look for a node that was started from an old copy of `node.data_dir`. Have publishers repeat what they can.",
             );
-            found.push(Found::critical("view_conflict", self.name(), what, STATUS_COMMAND));
+            found.push(AlarmCause::critical("view_conflict", self.name(), what, STATUS_COMMAND));
         }
         if let Some(error) = &state.save_error {
             let what = Description::new(
                 format!("this node cannot vote, so the cluster may not survive another failure: {error}"),
                 "Free some space in `node.data_dir`, or repair its disk.",
             );
-            found.push(Found::critical("no_vote", self.name(), what, STATUS_COMMAND));
+            found.push(AlarmCause::critical("no_vote", self.name(), what, STATUS_COMMAND));
         }
         drop(state);
         self.parts.alarms.report("handoff", found, tokio::time::Instant::now());
     }
 
-    fn no_quorum(&self, state: &State) -> Option<Found> {
+    fn no_quorum(&self, state: &State) -> Option<AlarmCause> {
         let view = state
             .saved
             .view
@@ -116,15 +118,15 @@ impl Handoff {
                  which gives up their sessions that have no replica.",
             ),
         };
-        Some(Found::critical("no_quorum", self.name(), what.field("missing_nodes", missing.len()), STATUS_COMMAND))
+        Some(AlarmCause::critical("no_quorum", self.name(), what.field("missing_nodes", missing.len()), STATUS_COMMAND))
     }
 
-    fn no_replica(&self) -> Option<Found> {
+    fn no_replica(&self) -> Option<AlarmCause> {
         let why = Some(self.outgoing.why_missing()).filter(|why| !why.is_empty())?;
         let what = Description::new(
             format!("no other node has a replica of this node's sessions: {why}"),
             "The sessions end if this node is lost. Start another node, or fix the cause.",
         );
-        Some(Found::warning("no_copy", "sessions", what, STATUS_COMMAND).after(timeouts::NO_REPLICA))
+        Some(AlarmCause::warning("no_copy", "sessions", what, STATUS_COMMAND).after(timeouts::NO_REPLICA))
     }
 }

@@ -12,15 +12,15 @@ const MAX_FORMER: usize = 128;
 const MAX_ABANDONED: usize = 256;
 const MAX_ANCESTORS: usize = 256;
 
-pub(super) struct Survey<'a> {
+pub(super) struct PollResult<'a> {
     /// All nodes that have answered with this view, members or not.
     pub(super) statuses: &'a [Status],
     /// Whether links are still opening. No member is fenced for a missing link then.
-    pub(super) is_patient: bool,
+    pub(super) awaits_links: bool,
 }
 
 /// The next view. `None` if nothing has to change, or if a member has neither answered nor failed.
-pub(super) fn next(view: &View, survey: &Survey<'_>) -> Option<View> {
+pub(super) fn next_view(view: &View, survey: &PollResult<'_>) -> Option<View> {
     let mut next = View { number: view.number + 1, ..view.clone() };
     remove_members(&mut next, survey)?;
     // A joiner would begin a round that pauses the cluster for the rest of the import.
@@ -42,10 +42,11 @@ pub(super) fn next(view: &View, survey: &Survey<'_>) -> Option<View> {
 }
 
 /// Whether the round has the steps before `Flush`.
-pub(super) fn imports_first(view: &View, survey: &Survey<'_>) -> bool {
+pub(super) fn imports_first(view: &View, survey: &PollResult<'_>) -> bool {
     let commits =
-        view.simple_failover().and_then(|store| replica_commits(store, survey.named(store.importer.as_ref()?)?));
-    commits.is_some() && view.members.iter().all(|member| survey.of(member).is_some_and(|status| status.can_seal))
+        view.simple_failover().and_then(|store| replica_commits(store, survey.by_name(store.importer.as_ref()?)?));
+    commits.is_some()
+        && view.members.iter().all(|member| survey.status_of(member).is_some_and(|status| status.can_seal))
 }
 
 /// The view after the last step of a round.
@@ -74,17 +75,17 @@ fn trim<T>(list: &mut Vec<T>, most: usize) {
     list.drain(..list.len().saturating_sub(most));
 }
 
-impl Survey<'_> {
-    fn named(&self, name: &str) -> Option<&Status> {
+impl PollResult<'_> {
+    fn by_name(&self, name: &str) -> Option<&Status> {
         self.statuses.iter().find(|status| status.name == name)
     }
 
-    fn of(&self, member: &Member) -> Option<&Status> {
-        self.named(&member.name).filter(|status| status.generation == member.generation)
+    fn status_of(&self, member: &Member) -> Option<&Status> {
+        self.by_name(&member.name).filter(|status| status.generation == member.generation)
     }
 
     fn is_removed(&self, name: &str) -> bool {
-        self.named(name).is_none()
+        self.by_name(name).is_none()
             && self.statuses.iter().any(|status| status.removed.iter().any(|removed| removed == name))
     }
 }
@@ -101,9 +102,9 @@ fn remove(view: &mut View, name: &str, departure: Departure) {
 }
 
 /// Removes members until all remaining members have answered and have links to each other.
-fn remove_members(view: &mut View, survey: &Survey<'_>) -> Option<()> {
+fn remove_members(view: &mut View, survey: &PollResult<'_>) -> Option<()> {
     for member in view.members.clone() {
-        match (survey.of(&member), survey.named(&member.name)) {
+        match (survey.status_of(&member), survey.by_name(&member.name)) {
             (Some(Status { departure: Some(departure), .. }), _) => remove(view, &member.name, *departure),
             (None, Some(_)) => remove(view, &member.name, Departure::Fenced), // it has restarted
             (None, None) if survey.is_removed(&member.name) => remove(view, &member.name, Departure::Fenced),
@@ -111,18 +112,18 @@ fn remove_members(view: &mut View, survey: &Survey<'_>) -> Option<()> {
         }
     }
     while let Some(name) = worst_connected(view, survey) {
-        if survey.is_patient {
+        if survey.awaits_links {
             return None;
         }
         remove(view, &name, Departure::Fenced);
     }
-    view.members.iter().all(|member| survey.of(member).is_some()).then_some(())
+    view.members.iter().all(|member| survey.status_of(member).is_some()).then_some(())
 }
 
 /// The member with the most broken links. On a tie, a silent member goes first, then one with a replica.
-fn worst_connected(view: &View, survey: &Survey<'_>) -> Option<String> {
+fn worst_connected(view: &View, survey: &PollResult<'_>) -> Option<String> {
     let statuses: Vec<(&Member, Option<&Status>)> =
-        view.members.iter().map(|member| (member, survey.of(member))).collect();
+        view.members.iter().map(|member| (member, survey.status_of(member))).collect();
     let says_down =
         |status: Option<&Status>, member: &Member| status.is_some_and(|status| status.down.contains(&member.name));
     let rank = |(member, status): &(&Member, Option<&Status>)| {
@@ -149,8 +150,8 @@ fn is_linked(status: &Status, name: &str, generation: u64) -> bool {
 }
 
 /// The nodes that have links to all members, and to each other.
-fn joiners<'a>(view: &View, survey: &'a Survey<'_>) -> Option<Vec<&'a Status>> {
-    let mut all: Vec<&Status> = view.members.iter().filter_map(|member| survey.of(member)).collect();
+fn joiners<'a>(view: &View, survey: &'a PollResult<'_>) -> Option<Vec<&'a Status>> {
+    let mut all: Vec<&Status> = view.members.iter().filter_map(|member| survey.status_of(member)).collect();
     let was_member = |status: &Status| {
         view.former.iter().any(|former| former.name == status.name && former.generation >= status.generation)
     };
@@ -168,7 +169,7 @@ fn joiners<'a>(view: &View, survey: &'a Survey<'_>) -> Option<Vec<&'a Status>> {
         };
         if all.iter().all(fits) {
             all.push(status);
-        } else if survey.is_patient && view.stores.iter().any(has_copy) {
+        } else if survey.awaits_links && view.stores.iter().any(has_copy) {
             return None; // its copy may be the best one
         }
     }
@@ -182,13 +183,13 @@ fn replica_commits(store: &StoreEntry, status: &Status) -> Option<u64> {
 
 /// Admits the joiners, and gives each store without an owner to the node with its best copy. Returns whether an importer
 /// has changed, or an offline store is gone.
-fn assign_stores(view: &mut View, joiners: &[&Status], survey: &Survey<'_>) -> bool {
-    let members = view.members.iter().filter_map(|member| survey.of(member));
+fn assign_stores(view: &mut View, joiners: &[&Status], survey: &PollResult<'_>) -> bool {
+    let members = view.members.iter().filter_map(|member| survey.status_of(member));
     let present: Vec<&Status> = members.chain(joiners.iter().copied()).collect();
     let (mut owners, mut has_moved) = (Vec::new(), false);
     for mut store in std::mem::take(&mut view.stores) {
         let can_import =
-            |name: &String| survey.named(name).is_some_and(|status| replica_commits(&store, status).is_some());
+            |name: &String| survey.by_name(name).is_some_and(|status| replica_commits(&store, status).is_some());
         if view.is_owned(&store) || store.importer.as_ref().is_some_and(can_import) {
             view.stores.push(store);
             continue;
@@ -261,7 +262,7 @@ fn admit(view: &mut View, status: &Status, store: Option<u64>) {
 
 /// Two members cannot tell a partition from a failure. If fences have left fewer than three, the fenced nodes keep their
 /// votes until they return or are removed.
-fn choose_witnesses(next: &mut View, before: &View, survey: &Survey<'_>) {
+fn choose_witnesses(next: &mut View, before: &View, survey: &PollResult<'_>) {
     let is_fenced = |node: &&Member| {
         let has_returned = next.members.iter().any(|it| it.name == node.name || it.directory == node.directory);
         let has_left = next.former.iter().any(|it| it.name == node.name && it.departure != Departure::Fenced);
@@ -291,12 +292,12 @@ fn choose_voters(view: &mut View) {
 }
 
 /// Names the replica for which each owner waits, if its node is a member. Returns whether an owner needs a view anyway.
-fn update_replicas(view: &mut View, survey: &Survey<'_>) -> bool {
+fn update_replicas(view: &mut View, survey: &PollResult<'_>) -> bool {
     let mut needs_view = false;
     // The replica of an owner that has just restarted counts until the round has ended.
     for member in view.members.iter().filter(|member| member.joined <= view.served_round) {
         let (Some(status), Some(store)) =
-            (survey.of(member), view.stores.iter_mut().find(|store| store.id == member.store))
+            (survey.status_of(member), view.stores.iter_mut().find(|store| store.id == member.store))
         else {
             continue;
         };
@@ -306,7 +307,7 @@ fn update_replicas(view: &mut View, survey: &Survey<'_>) -> bool {
         needs_view |= status.needs_view;
         if store.replica != replica {
             // The last commit may not have reached a new replica yet.
-            let held = replica.as_ref().and_then(|replica| survey.named(&replica.node));
+            let held = replica.as_ref().and_then(|replica| survey.by_name(&replica.node));
             store.replica = replica;
             store.commits = held.and_then(|held| replica_commits(store, held)).unwrap_or(u64::MAX).min(status.commits);
         }

@@ -7,13 +7,13 @@ use std::sync::Arc;
 use brokerd_base::time::wall_millis;
 use tokio::time::{Instant, sleep, timeout};
 
-use super::controller::{self, Survey};
+use super::controller::{self, PollResult};
 use super::node::{Handoff, Replication, Role, State};
 use super::ports::Contact;
 use super::raft::{Decision, Quorum};
 use super::timeouts;
 use super::view::{Member, View, new_id};
-use super::wire::{Ask, Status, Step};
+use super::wire::{Command, Status, Step};
 
 /// What a coordinator remembers between two attempts.
 #[derive(Default)]
@@ -41,7 +41,7 @@ impl Handoff {
                 continue;
             };
             let has_progressed = match &view {
-                None => self.found(&contacts).await,
+                None => self.bootstrap(&contacts).await,
                 Some(view) if !is_nudged && self.nudge(view, &contacts).await => false,
                 Some(view) => self.has_view(Some(view)) && self.lead(view, &contacts, &mut progress).await,
             };
@@ -52,8 +52,8 @@ impl Handoff {
             // Jitter separates competing coordinators.
             let jitter = new_id(self.name(), progress.attempt, format_args!("pause")) % 20;
             sleep(*timeouts::RETRY.start() + std::time::Duration::from_millis(jitter)).await;
-            let (was_patient, started) = (self.is_patient(&self.state.lock()), Instant::now());
-            let links_now = super::node::linked(&contacts);
+            let (was_patient, started) = (self.awaits_links(&self.state.lock()), Instant::now());
+            let links_now = super::node::linked_peers(&contacts);
             let is_news = |state: &State| {
                 (state.is_nudged || state.links.0 != links_now || state.saved.view != view).then_some(())
             };
@@ -71,48 +71,50 @@ impl Handoff {
         if self.wants_switch(state, view) || state.raft_report().is_some_and(|report| report.has_other_voters(view)) {
             return true;
         }
-        let named = self.own(view).and_then(|own| view.store(own.store)?.replica.as_ref());
+        let named = self.own_member(view).and_then(|own| view.store(own.store)?.replica.as_ref());
         let is_replica_named = match &state.replication {
             Replication::None => named.is_none(),
             Replication::InSync { replica, .. } => named == Some(replica),
             Replication::Dropping { .. } => false,
         };
-        let is_outside =
-            |contact: &Contact| takes_part(contact) && view.process(&contact.name, contact.generation).is_none();
-        let is_fit =
-            |id| state.held.get(&id).is_some_and(|held| held.unfit.is_some_and(|(until, _)| until <= Instant::now()));
+        let is_outside = |contact: &Contact| {
+            is_participant(contact) && view.find_process(&contact.name, contact.generation).is_none()
+        };
+        let is_fit = |id| {
+            state.replicas.get(&id).is_some_and(|held| held.backoff.is_some_and(|(until, _)| until <= Instant::now()))
+        };
         let can_import = view.offline().any(|store| store.replica.as_ref().is_some_and(|replica| is_fit(replica.id)));
         let has_news =
             !state.removed.is_empty() || self.must_stand_down(state) || can_import || contacts.iter().any(is_outside);
-        !view.is_settled() || !is_replica_named || has_news || !self.down(state, view, contacts).is_empty()
+        !view.is_settled() || !is_replica_named || has_news || !self.down_members(state, view, contacts).is_empty()
     }
 
     /// Asks the first linked voter or member to lead. Returns false if that is this node, or if it does not answer in
     /// this view: it may have lost its directory and founded another cluster.
     async fn nudge(self: &Arc<Self>, view: &View, contacts: &[Contact]) -> bool {
         let is_reached = |member: &&Member| {
-            member.name == self.name() || contacts.iter().any(|it| it.name == member.name && takes_part(it))
+            member.name == self.name() || contacts.iter().any(|it| it.name == member.name && is_participant(it))
         };
         let first = view.voters().chain(&view.members).find(is_reached).filter(|first| first.name != self.name());
         let Some(first) = first else { return false };
-        !self.ask_all(vec![first.name.clone()], Some(view), Ask::Nudge, |_| false).await.is_empty()
+        !self.request_all(vec![first.name.clone()], Some(view), Command::Nudge, |_| false).await.is_empty()
     }
 
     /// This node and all peers with replicas.
     fn reachable(&self, contacts: &[Contact]) -> Vec<String> {
-        let peers = contacts.iter().filter(|contact| takes_part(contact)).map(|contact| contact.name.clone());
+        let peers = contacts.iter().filter(|contact| is_participant(contact)).map(|contact| contact.name.clone());
         peers.chain([self.name().to_owned()]).collect()
     }
 
     async fn poll(self: &Arc<Self>, view: Option<&View>, contacts: &[Contact], step: Step) -> Vec<Status> {
-        let answers = self.ask_all(self.reachable(contacts), view, Ask::Poll(step), |_| false).await;
+        let answers = self.request_all(self.reachable(contacts), view, Command::Poll(step), |_| false).await;
         let mut statuses: Vec<Status> = answers.into_iter().filter_map(|answer| answer.status).collect();
         statuses.sort_by(|one, next| one.name.cmp(&next.name));
         statuses
     }
 
     /// Without a view: adopts the view of a peer. If no peer has one, the node with the lowest name creates the first.
-    async fn found(self: &Arc<Self>, contacts: &[Contact]) -> bool {
+    async fn bootstrap(self: &Arc<Self>, contacts: &[Contact]) -> bool {
         let statuses = self.poll(None, contacts, Step::None).await;
         let (network, linked) = (&self.parts.network, contacts.iter().filter(|contact| contact.is_linked));
         if linked.clone().any(|contact| contact.replicates == Some(false)) {
@@ -130,9 +132,10 @@ impl Handoff {
         };
         let cluster = new_id(self.name(), network.generation(), format_args!("cluster/{}", wall_millis()));
         let empty = View { cluster, founded: wall_millis(), ..View::default() };
-        let first = controller::next(&empty, &Survey { statuses: &statuses, is_patient: false }).filter(|_| may_found);
+        let first = controller::next_view(&empty, &PollResult { statuses: &statuses, awaits_links: false })
+            .filter(|_| may_found);
         let first = first.map(|first| Decision::first(first, statuses.iter().all(|status| status.allows_raft)));
-        first.map(|first| self.update(|state| self.install(state, first))).is_some()
+        first.map(|first| self.update(|state| self.install_view(state, first))).is_some()
     }
 
     /// One attempt to change the view, or to advance its round.
@@ -145,11 +148,11 @@ impl Handoff {
         if let (Some(partner), [own]) = (self.lost_partner(view), &mut statuses[..]) {
             own.removed.push(partner);
         }
-        let survey = Survey { statuses: &statuses, is_patient: self.is_patient(&self.state.lock()) };
+        let survey = PollResult { statuses: &statuses, awaits_links: self.awaits_links(&self.state.lock()) };
         if !self.has_majority(view, &statuses) {
-            return self.force(view, contacts, &survey);
+            return self.force_view(view, contacts, &survey);
         }
-        if let Some(next) = controller::next(view, &survey).or_else(|| self.repeated(view, &statuses)) {
+        if let Some(next) = controller::next_view(view, &survey).or_else(|| self.renumbered(view, &statuses)) {
             // The partner may have continued alone.
             return !awaits_partner(view, &statuses) && self.propose(view, contacts, &statuses, next, progress).await;
         }
@@ -163,7 +166,9 @@ impl Handoff {
             Some(Some(step)) => {
                 progress.step.1 = if controller::imports_first(view, &survey) { step } else { step.max(Step::Flush) };
                 // The next poll waits for the step, unless a member is leaving and takes no more steps.
-                !statuses.iter().any(|it| it.departure.is_some() && view.process(&it.name, it.generation).is_some())
+                !statuses
+                    .iter()
+                    .any(|it| it.departure.is_some() && view.find_process(&it.name, it.generation).is_some())
             }
         }
     }
@@ -176,7 +181,7 @@ impl Handoff {
     }
 
     /// The same view with the next number, for the switch to Raft, or to undo an interrupted change of Raft's voters.
-    fn repeated(&self, view: &View, statuses: &[Status]) -> Option<View> {
+    fn renumbered(&self, view: &View, statuses: &[Status]) -> Option<View> {
         let has_answered =
             |member: &Member| statuses.iter().any(|it| it.name == member.name && it.generation == member.generation);
         let is_needed = view.is_settled()
@@ -194,7 +199,7 @@ impl Handoff {
     }
 
     /// Forces a view without a majority of the voters, if they are gone for good.
-    fn force(&self, view: &View, contacts: &[Contact], survey: &Survey<'_>) -> bool {
+    fn force_view(&self, view: &View, contacts: &[Contact], survey: &PollResult<'_>) -> bool {
         let state = self.state.lock();
         // A node that answers without its vote has lost its directory.
         let is_known = |name: &String| survey.statuses.iter().any(|it| it.name == *name || it.removed.contains(name));
@@ -216,11 +221,11 @@ impl Handoff {
         let cluster = new_id(self.name(), self.parts.network.generation(), format_args!("forced/{}", view.cluster));
         // Silent witnesses can be a majority without any member.
         let is_alone = view.members.iter().all(is_gone) && !view.is_majority(|voter| !is_gone(voter));
-        let next = is_alone.then(|| controller::next(&controller::forced(view, cluster), survey));
+        let next = is_alone.then(|| controller::next_view(&controller::forced(view, cluster), survey));
         drop(state);
         let Some(next) = next.flatten().filter(|_| self.has_view(Some(view))) else { return false };
         tracing::warn!("most voters are gone for good, or one of two nodes: going on with a forced view");
-        self.update(|state| self.install(state, Decision::first(next, uses_raft)));
+        self.update(|state| self.install_view(state, Decision::first(next, uses_raft)));
         true
     }
 
@@ -242,23 +247,23 @@ impl Handoff {
         let Some(chosen) = chosen else { return false };
         // Notify the peers first, because this node may drop its links when it learns that it is no longer a member.
         let peers = self.reachable(contacts).into_iter().filter(|name| name != self.name()).collect();
-        let is_member = self.own(&chosen.view).is_some();
+        let is_member = self.own_member(&chosen.view).is_some();
         if is_member {
-            self.learn(&chosen, false);
+            self.learn_view(&chosen, false);
         }
         let (this, told) = (self.clone(), chosen.clone());
         let telling = tokio::spawn(brokerd_base::boxed(async move {
-            drop(this.ask_with(peers, Some(&told), Ask::Poll(Step::None), |_| false).await)
+            drop(this.request_with(peers, Some(&told), Command::Poll(Step::None), |_| false).await)
         }));
         if !is_member {
             let _ = timeout(timeouts::STEP, telling).await;
-            self.learn(&chosen, false);
+            self.learn_view(&chosen, false);
         }
         true
     }
 }
 
-fn takes_part(contact: &Contact) -> bool {
+fn is_participant(contact: &Contact) -> bool {
     contact.is_linked && contact.replicates == Some(true)
 }
 
@@ -269,6 +274,6 @@ fn awaits_partner(view: &View, statuses: &[Status]) -> bool {
             .iter()
             .any(|it| it.name == member.name || it.directory == member.directory || it.removed.contains(&member.name))
     };
-    let has_survivor = statuses.iter().any(|status| view.process(&status.name, status.generation).is_some());
+    let has_survivor = statuses.iter().any(|status| view.find_process(&status.name, status.generation).is_some());
     view.members.len() == 2 && !has_survivor && !view.members.iter().all(has_answered)
 }

@@ -18,7 +18,7 @@ use super::view::{Member, View};
 use super::wire::{self, Contest, Session, Step};
 
 /// The most sessions in one request, and the most bytes of their client ids.
-const PAGE: usize = 4096;
+const PAGE_SESSIONS: usize = 4096;
 const PAGE_BYTES: usize = 256 << 10;
 
 enum Work {
@@ -32,11 +32,11 @@ enum Work {
 impl Handoff {
     pub(super) async fn take_steps(self: Arc<Self>) {
         loop {
-            self.wait_for(|state| self.work(state).map(drop)).await;
-            let stepping = self.stepping.lock().await;
-            let Some((work, view)) = self.work(&self.state.lock()) else { continue };
+            self.wait_for(|state| self.next_work(state).map(drop)).await;
+            let stepping = self.step_lock.lock().await;
+            let Some((work, view)) = self.next_work(&self.state.lock()) else { continue };
             let span = tracing::info_span!("failover", round = view.round);
-            match (work, self.own(&view)) {
+            match (work, self.own_member(&view)) {
                 (Work::Clear, _) => {
                     if self.clear_before_joining(&view).await.is_none() {
                         drop(stepping);
@@ -61,12 +61,12 @@ impl Handoff {
         }
     }
 
-    fn work(&self, state: &State) -> Option<(Work, View)> {
-        if state.role == Role::Joining && super::returning::must_clear(state, &self.parts.network.contacts()) {
+    fn next_work(&self, state: &State) -> Option<(Work, View)> {
+        if state.role == Role::Joining && super::rejoin::must_clear(state, &self.parts.network.contacts()) {
             return Some((Work::Clear, state.saved.view.clone()?));
         }
         let view = state.saved.view.as_ref().filter(|_| state.role == Role::Member)?;
-        let work = if view.served_round >= self.own(view)?.joined && state.round.served != view.served_round {
+        let work = if view.served_round >= self.own_member(view)?.joined && state.round.served != view.served_round {
             Work::Resume
         } else {
             let Round { done, target, .. } = state.round;
@@ -92,7 +92,7 @@ impl Handoff {
     }
 
     /// Sends a page to these members at once. `None` unless all answer.
-    pub(super) async fn ask_members(
+    pub(super) async fn request_members(
         self: &Arc<Self>,
         view: &View,
         is_asked: impl Fn(&str) -> bool,
@@ -136,8 +136,8 @@ impl Handoff {
             Step::Compare => {
                 // All members do this before any announces the loaded sessions. A registrar would refuse those in favour of
                 // the old rows, and then have neither.
-                network.forget_owners(&self.removed(view));
-                self.in_round(view, self.compare(view, own)).await?
+                network.forget_owners(&self.removed_registrars(view));
+                self.in_round(view, self.resolve_duplicates(view, own)).await?
             }
             Step::Replay => {
                 self.pin(view);
@@ -148,16 +148,16 @@ impl Handoff {
     }
 
     /// The registrars whose processes are no longer members.
-    fn removed(&self, view: &View) -> Vec<String> {
+    fn removed_registrars(&self, view: &View) -> Vec<String> {
         let state = self.state.lock();
         let before = state.round.pinned.iter().flat_map(|(_, members)| members);
-        before.filter(|it| view.process(&it.name, it.generation).is_none()).map(|it| it.name.clone()).collect()
+        before.filter(|it| view.find_process(&it.name, it.generation).is_none()).map(|it| it.name.clone()).collect()
     }
 
     /// Sets the registrars of the round.
     fn pin(&self, view: &View) {
         // A removed row may have been a claim of a session that is still on this node.
-        let has_removed = !self.removed(view).is_empty();
+        let has_removed = !self.removed_registrars(view).is_empty();
         let round = &mut self.state.lock().round;
         round.pinned = Some((view.round, view.members.clone()));
         self.parts.network.pin(
@@ -168,26 +168,26 @@ impl Handoff {
     }
 
     /// Resolves sessions that are in two stores, because a move was interrupted or two clusters have merged.
-    async fn compare(self: &Arc<Self>, view: &View, own: &Member) -> Option<()> {
+    async fn resolve_duplicates(self: &Arc<Self>, view: &View, own: &Member) -> Option<()> {
         let host = &self.parts.host;
         let mut candidates = host.candidates(own.joined > view.served_round).await.into_iter();
         let requests = std::iter::from_fn(|| {
             let (mut page, mut bytes) =
                 (Contest { round: view.round, node: own.name.clone(), sessions: Vec::new() }, 0);
-            while page.sessions.len() < PAGE
+            while page.sessions.len() < PAGE_SESSIONS
                 && bytes < PAGE_BYTES
                 && let Some(candidate) = candidates.next()
             {
                 bytes += candidate.client_id.len();
-                page.sessions.push(session(&candidate));
+                page.sessions.push(to_wire(&candidate));
             }
-            (!page.sessions.is_empty()).then(|| wire::protobuf(wire::CONTEST, &page))
+            (!page.sessions.is_empty()).then(|| wire::encode_protobuf(wire::CONTEST, &page))
         });
         let contest = |request| async {
-            for answer in self.ask_members(view, |name| name != own.name, request).await? {
+            for answer in self.request_members(view, |name| name != own.name, request).await? {
                 let losers = wire::read_protobuf::<Contest>(wire::CONTEST, &answer)?.sessions;
                 if !losers.is_empty() {
-                    host.concede(losers.into_iter().map(candidate).collect(), view.is_merge).await;
+                    host.concede(losers.into_iter().map(from_wire).collect(), view.is_merge).await;
                 }
             }
             Some(())
@@ -201,9 +201,9 @@ impl Handoff {
         let losers = self
             .parts
             .host
-            .contest(sessions.into_iter().map(candidate).collect(), self.name() < &*node, is_merge)
+            .contest(sessions.into_iter().map(from_wire).collect(), self.name() < &*node, is_merge)
             .await;
-        self.unless_stopping(Some(Contest { sessions: losers.iter().map(session).collect(), ..Contest::default() }))
+        self.unless_stopping(Some(Contest { sessions: losers.iter().map(to_wire).collect(), ..Contest::default() }))
     }
 
     /// Ends a round: the loaded sessions belong to this node, and the replayed messages are acknowledged.
@@ -211,8 +211,8 @@ impl Handoff {
         let label = Label { cluster: view.cluster, store: own.store };
         let has_offline = view.offline().next().is_some();
         let mut ops = self.update(|state| {
-            state.round.earlier.extend(std::mem::take(&mut state.round.loaded).into_values());
-            state.round.earlier.retain(|_| has_offline);
+            state.round.old_receipts.extend(std::mem::take(&mut state.round.loaded).into_values());
+            state.round.old_receipts.retain(|_| has_offline);
             state.saved.merged.take().inspect(|_| state.last_saved = None);
             let mut ops: Vec<Op> = state.round.old_notes.drain(..).map(Op::DropNote).collect();
             ops.extend((state.label.replace(label) != Some(label)).then(|| Op::PutNote(Box::new(Note::Label(label)))));
@@ -239,10 +239,10 @@ pub(super) fn is_current(state: &State, view: &View) -> bool {
         && state.saved.view.as_ref().is_some_and(|now| (now.cluster, now.round) == (view.cluster, view.round))
 }
 
-fn session(candidate: &Candidate) -> Session {
+fn to_wire(candidate: &Candidate) -> Session {
     Session { client_id: candidate.client_id.to_string(), epoch: candidate.epoch.0, queued: candidate.queued }
 }
 
-fn candidate(session: Session) -> Candidate {
+fn from_wire(session: Session) -> Candidate {
     Candidate { client_id: session.client_id.into(), epoch: Epoch(session.epoch), queued: session.queued }
 }

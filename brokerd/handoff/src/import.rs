@@ -8,10 +8,10 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use brokerd_base::registry::{Candidate, Epoch};
-use store::{Delayed, Held, Missed, Moved, Note, Op, SessionHead, StoreError, Unsettled};
+use store::{Delayed, Missed, Moved, Note, Op, ReplicaStore, SessionHead, StoreError, Unsettled};
 use tokio::time::Instant;
-pub(super) use transfer::read;
-use transfer::{PAGE, Plan, Transfer, anchor_name, import_mark, is_moved, moved_sessions};
+pub(super) use transfer::read_replica;
+use transfer::{PAGE_SESSIONS, Plan, Transfer, anchor_name, import_mark, is_moved, moved_sessions};
 
 use super::load::Contents;
 use super::node::{Handoff, State};
@@ -19,7 +19,7 @@ use super::timeouts;
 use super::view::{StoreEntry, View};
 
 /// Returns a predicate for complete sessions. An interrupted move or import leaves incomplete ones behind.
-pub(super) fn is_whole(view: &View) -> impl Fn(&SessionHead) -> bool + use<> {
+pub(super) fn complete_filter(view: &View) -> impl Fn(&SessionHead) -> bool + use<> {
     let marks: BTreeSet<Box<str>> = view.stores.iter().map(|store| import_mark(view.cluster, store.id)).collect();
     move |head| head.record.is_some() && !marks.contains(&head.node)
 }
@@ -30,7 +30,7 @@ impl Handoff {
     pub(super) async fn import(
         &self,
         store: &StoreEntry,
-        held: &Arc<dyn Held>,
+        held: &Arc<dyn ReplicaStore>,
         view: &View,
         contents: &mut Contents,
     ) -> Result<(), StoreError> {
@@ -38,12 +38,12 @@ impl Handoff {
         let copy = async {
             transfer.copy_bodies().await?;
             self.import_sessions(&mut transfer, held, view, &mut contents.sessions).await?;
-            import_rest(&mut transfer, held, contents).await
+            import_delayed_and_notes(&mut transfer, held, contents).await
         };
         let result = copy.await;
         let result = transfer.end(result).await;
         let mut state = self.state.lock();
-        if let Some(held) = store.replica.as_ref().and_then(|replica| state.held.get_mut(&replica.id)) {
+        if let Some(held) = store.replica.as_ref().and_then(|replica| state.replicas.get_mut(&replica.id)) {
             held.is_parked = result.is_err();
         }
         result
@@ -52,12 +52,12 @@ impl Handoff {
     async fn import_sessions(
         &self,
         transfer: &mut Transfer<'_>,
-        held: &Arc<dyn Held>,
+        held: &Arc<dyn ReplicaStore>,
         view: &View,
         imported: &mut Vec<SessionHead>,
     ) -> Result<(), StoreError> {
-        let (is_whole, claimer, mut plan) = (is_whole(view), transfer.claimer(), Plan::default());
-        let mut next = Some(read(held, |held| held.sessions(None, PAGE)).await?);
+        let (is_whole, claimer, mut plan) = (complete_filter(view), transfer.claimer(), Plan::default());
+        let mut next = Some(read_replica(held, |held| held.sessions(None, PAGE_SESSIONS)).await?);
         while let Some(store::Page { mut items, next: after }) = next {
             items.retain_mut(|head| is_whole(head) && transfer.prepare(head));
             // Three pages are in flight, because each stage mostly waits for another thread or for the replica node.
@@ -65,7 +65,7 @@ impl Handoff {
                 biased;
                 transfer.copy_sessions(plan),
                 async { claimer.claim(self.without_losers(items, view.is_merge).await).await },
-                read(held, move |held| after.map(|after| held.sessions(Some(after), PAGE)).transpose()),
+                read_replica(held, move |held| after.map(|after| held.sessions(Some(after), PAGE_SESSIONS)).transpose()),
             );
             plan = transfer.plan(claimed?, imported)?;
             next = copied.and(page)?;
@@ -91,11 +91,11 @@ impl Handoff {
     pub(super) async fn abandon_import(&self, store: &StoreEntry, contents: Contents) {
         let _ = self.delete(&contents.sessions, &contents.delayed, std::iter::empty()).await; // else the next load does
         self.update(|state| {
-            if let Some(held) = store.replica.as_ref().and_then(|replica| state.held.get_mut(&replica.id)) {
+            if let Some(held) = store.replica.as_ref().and_then(|replica| state.replicas.get_mut(&replica.id)) {
                 let pause = held
-                    .unfit
-                    .map_or(*timeouts::UNFIT.start() * 5, |(_, pause)| (pause * 2).min(*timeouts::UNFIT.end()));
-                held.unfit = Some((Instant::now() + pause, pause));
+                    .backoff
+                    .map_or(*timeouts::BACKOFF.start() * 5, |(_, pause)| (pause * 2).min(*timeouts::BACKOFF.end()));
+                held.backoff = Some((Instant::now() + pause, pause));
             }
         });
     }
@@ -103,13 +103,13 @@ impl Handoff {
     /// Sets a local session aside if a replica of the view has moved messages into it, and returns whether it did. Such
     /// a session is part of that replica, so it is neither loaded nor deleted.
     pub(super) fn park(&self, head: &SessionHead) -> bool {
-        let State { saved, held, .. } = &mut *self.state.lock();
+        let State { saved, replicas: held, .. } = &mut *self.state.lock();
         let is_named = |store, id| {
             let named = saved.view.as_ref().and_then(|view| view.store(store)?.replica.as_ref());
             named.is_some_and(|replica| replica.id == id)
         };
         for (id, replica) in held {
-            if replica.held.moved().is_some_and(|moved| is_moved(head, replica.store, moved))
+            if replica.data.moved().is_some_and(|moved| is_moved(head, replica.store, moved))
                 && is_named(replica.store, *id)
             {
                 replica.is_parked = true;
@@ -126,7 +126,7 @@ impl Handoff {
         tokio::spawn(brokerd_base::boxed(async move {
             let mut sessions = moved_sessions(&own, store, moved, false).await.unwrap_or_default();
             sessions.retain(|head| is_parked || head.client_id == anchor);
-            for page in sessions.chunks(PAGE) {
+            for page in sessions.chunks(PAGE_SESSIONS) {
                 let ops = page.iter().map(|head| Op::DropSession { sid: head.sid, epoch: head.epoch }).collect();
                 let _ = own.write(ops).await;
             }
@@ -135,17 +135,20 @@ impl Handoff {
 }
 
 /// Copies the delayed messages, and reads the notes.
-async fn import_rest(
+async fn import_delayed_and_notes(
     transfer: &mut Transfer<'_>,
-    held: &Arc<dyn Held>,
+    held: &Arc<dyn ReplicaStore>,
     contents: &mut Contents,
 ) -> Result<(), StoreError> {
     let mut after = None;
     loop {
-        let (page, mut ops) = (read(held, move |held| held.delayed(after, PAGE)).await?, Vec::new());
+        let (page, mut ops) = (read_replica(held, move |held| held.delayed(after, PAGE_SESSIONS)).await?, Vec::new());
         for one in page.items {
-            let one =
-                Delayed { due: transfer.here(one.due), expires_at: one.expires_at.map(|at| transfer.here(at)), ..one };
+            let one = Delayed {
+                due: transfer.local_time(one.due),
+                expires_at: one.expires_at.map(|at| transfer.local_time(at)),
+                ..one
+            };
             contents.delayed.push(one.clone());
             ops.push(Op::PutDelayed(Box::new(one)));
         }
@@ -155,10 +158,10 @@ async fn import_rest(
             break;
         }
     }
-    contents.notes = read(held, |held| held.notes()).await?;
+    contents.notes = read_replica(held, |held| held.notes()).await?;
     for note in &mut contents.notes {
         if let Note::Outbox(Unsettled { expires_at, .. }) | Note::Missed(Missed { expires_at, .. }) = note {
-            *expires_at = expires_at.map(|at| transfer.here(at));
+            *expires_at = expires_at.map(|at| transfer.local_time(at));
         }
     }
     Ok(())

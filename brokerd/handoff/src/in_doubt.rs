@@ -13,7 +13,7 @@ use super::view::View;
 /// Limit for the messages that wait for offline stores.
 const MAX_WAITING_BYTES: usize = 64 << 20;
 /// The notes in one write.
-const PAGE: usize = 256;
+const NOTES_PER_WRITE: usize = 256;
 
 /// A message that some receivers may lack.
 #[derive(Clone)]
@@ -66,7 +66,7 @@ impl InDoubt {
 
 impl Handoff {
     /// The message in a note of a store that this node has loaded, if the note has one.
-    pub(super) fn in_doubt_of(&self, note: Note, is_of_own_store: bool) -> Option<InDoubt> {
+    pub(super) fn in_doubt_from_note(&self, note: Note, is_of_own_store: bool) -> Option<InDoubt> {
         let replayed = |message, expires_at: Option<u64>, publisher, retained_at, audience| {
             let mut message: mqtt::Message = Arc::unwrap_or_clone(message);
             message.expires_at = expires_at.map(|at| self.parts.time.read().to_time(at));
@@ -109,7 +109,7 @@ impl Handoff {
         };
         let is_due = |one: &InDoubt| !one.is_stored && one.awaits_store(view);
         let notes: Vec<Op> = self.state.lock().round.in_doubt.iter().filter(|one| is_due(one)).map(note).collect();
-        for page in notes.chunks(PAGE) {
+        for page in notes.chunks(NOTES_PER_WRITE) {
             self.parts.store.write(page.to_vec()).await.ok()?;
         }
         self.state.lock().round.in_doubt.iter_mut().for_each(|one| one.is_stored |= is_due(one));

@@ -5,15 +5,15 @@ use std::sync::Arc;
 
 use brokerd_base::metrics::Metric;
 use platform::hash::HashSet;
-use store::{Delayed, Held, Label, Note, Op, Receipts, SessionHead, StoreError};
+use store::{Delayed, Label, Note, Op, Receipts, ReplicaStore, SessionHead, StoreError};
 use tokio::time::Instant;
 
-use super::import::is_whole;
+use super::import::complete_filter;
 use super::node::{Handoff, Role};
 use super::pipeline::pipelined;
 use super::view::{Member, StoreEntry, View};
 
-const PAGE: usize = 1000;
+const PAGE_SIZE: usize = 1000;
 
 /// The contents of a store, with times on this node's wall clock.
 #[derive(Default)]
@@ -33,7 +33,7 @@ impl Handoff {
     /// Loads what the view assigns to this node. Another round does not interrupt this: it would need the same work.
     pub(super) async fn load(self: &Arc<Self>, view: &View, own: &Member) -> Option<()> {
         if self.state.lock().label.is_none_or(|label| label.store != own.store) || !self.state.lock().is_loaded {
-            self.load_own(view, own)
+            self.load_local(view, own)
                 .await
                 .inspect_err(|error| tracing::error!(%error, "cannot load the sessions of this node"))
                 .ok()?;
@@ -42,7 +42,7 @@ impl Handoff {
         let (early, mut outbox) = (self.state.lock().round.imported.take(), Vec::new());
         match early {
             Some(imported) if view.stores.iter().filter(is_own).any(|it| it.id == imported.store.id) => {
-                outbox = self.outbox_in(&imported.contents.notes, 0);
+                outbox = self.outbox_messages(&imported.contents.notes, 0);
                 self.adopt(imported).await;
             }
             // The store has another owner now. After a failure here, the next load deletes the rest.
@@ -71,10 +71,10 @@ impl Handoff {
     }
 
     /// `None` for some time after a failed import.
-    pub(super) fn replica_of(&self, store: &StoreEntry) -> Option<Arc<dyn Held>> {
+    pub(super) fn replica_of(&self, store: &StoreEntry) -> Option<Arc<dyn ReplicaStore>> {
         let state = self.state.lock();
-        let held = state.held.get(&store.replica.as_ref()?.id)?;
-        held.unfit.is_none_or(|(until, _)| until <= Instant::now()).then(|| held.held.clone())
+        let held = state.replicas.get(&store.replica.as_ref()?.id)?;
+        held.backoff.is_none_or(|(until, _)| until <= Instant::now()).then(|| held.data.clone())
     }
 
     async fn copy_replica(&self, store: &StoreEntry, view: &View) -> Option<Imported> {
@@ -96,9 +96,9 @@ impl Handoff {
 
     /// Works as a node without replicas, because a peer has none.
     pub(super) async fn serve_unreplicated(self: &Arc<Self>) {
-        let _stepping = self.stepping.lock().await;
+        let _stepping = self.step_lock.lock().await;
         if !self.state.lock().is_loaded {
-            let Ok(contents) = self.read_own(&View::default()).await else { return };
+            let Ok(contents) = self.read_local(&View::default()).await else { return };
             self.hand_to_workers(0, true, contents).await;
             self.parts.host.resume(None).await;
         }
@@ -113,7 +113,7 @@ impl Handoff {
         });
     }
 
-    async fn load_own(self: &Arc<Self>, view: &View, own: &Member) -> Result<(), StoreError> {
+    async fn load_local(self: &Arc<Self>, view: &View, own: &Member) -> Result<(), StoreError> {
         let (is_loaded, is_superseded) = {
             let state = self.state.lock();
             let is_own = state.label.is_some_and(|label| label.store == own.store);
@@ -124,7 +124,7 @@ impl Handoff {
         if is_superseded && !is_loaded {
             self.clear(view).await?;
         }
-        let contents = if is_loaded { None } else { Some(self.read_own(view).await?) };
+        let contents = if is_loaded { None } else { Some(self.read_local(view).await?) };
         self.set_label(Label { cluster: view.cluster, store: own.store }).await?;
         if let Some(contents) = contents {
             tracing::info!(
@@ -142,7 +142,7 @@ impl Handoff {
     }
 
     /// A node that has not joined has no majority, so its commits report that no replica has them.
-    async fn write_here(&self, ops: Vec<Op>) -> Result<(), StoreError> {
+    async fn write_local(&self, ops: Vec<Op>) -> Result<(), StoreError> {
         match self.parts.store.write(ops).await {
             Err(error) if error.only_lacks_replica() && self.state.lock().role == Role::Joining => Ok(()),
             result => result.map(drop),
@@ -151,7 +151,7 @@ impl Handoff {
 
     async fn set_label(&self, label: Label) -> Result<(), StoreError> {
         if self.state.lock().label != Some(label) {
-            self.write_here(vec![Op::PutNote(Box::new(Note::Label(label)))]).await?;
+            self.write_local(vec![Op::PutNote(Box::new(Note::Label(label)))]).await?;
             self.state.lock().label = Some(label);
         }
         Ok(())
@@ -160,7 +160,7 @@ impl Handoff {
     /// Deletes the sessions that other nodes have taken over from the replica.
     pub(super) async fn clear(&self, view: &View) -> Result<(), StoreError> {
         self.set_label(Label { cluster: view.cluster, store: 0 }).await?; // half a store must not count as a copy
-        let Contents { sessions, delayed, notes } = self.read_own(view).await?;
+        let Contents { sessions, delayed, notes } = self.read_local(view).await?;
         tracing::info!(
             sessions = sessions.len(),
             "other nodes have the sessions of this node: deleting their earlier state here"
@@ -181,41 +181,41 @@ impl Handoff {
             .filter(|head| !self.park(head))
             .map(|head| Op::DropSession { sid: head.sid, epoch: head.epoch });
         let ops: Vec<Op> = sessions.chain(delayed.iter().map(|one| Op::DropDelayed(one.id))).chain(more).collect();
-        for ops in ops.chunks(PAGE) {
-            self.write_here(ops.to_vec()).await?;
+        for ops in ops.chunks(PAGE_SIZE) {
+            self.write_local(ops.to_vec()).await?;
         }
         Ok(())
     }
 
     /// Reads the local store, and deletes what an interrupted move or import has left there.
-    async fn read_own(&self, view: &View) -> Result<Contents, StoreError> {
+    async fn read_local(&self, view: &View) -> Result<Contents, StoreError> {
         let store = &self.parts.store;
-        let is_whole = is_whole(view);
+        let is_whole = complete_filter(view);
         let mut contents = Contents { notes: store.notes().await?, ..Contents::default() };
         // Clean sessions may publish while this node joins. Their messages must be neither replayed nor deleted.
         let waiting: HashSet<_> = self.parts.host.outbox_rows().await.into_iter().collect();
         contents.notes.retain(|note| !matches!(note, Note::Outbox(row) if waiting.contains(&row.message.id)));
-        let mut page = store.scan_sessions(None, PAGE, true).await?;
+        let mut page = store.scan_sessions(None, PAGE_SIZE, true).await?;
         loop {
             let (whole, left): (Vec<_>, Vec<_>) =
                 page.items.into_iter().partition(|head| is_whole(head) && !self.park(head));
             self.delete(&left, &[], std::iter::empty()).await?;
             contents.sessions.extend(whole);
             let Some(after) = page.next else { break };
-            page = store.scan_sessions(Some(after), PAGE, true).await?;
+            page = store.scan_sessions(Some(after), PAGE_SIZE, true).await?;
         }
-        let mut page = store.scan_delayed(None, PAGE).await?;
+        let mut page = store.scan_delayed(None, PAGE_SIZE).await?;
         loop {
             contents.delayed.extend(page.items);
             let Some(after) = page.next else { return Ok(contents) };
-            page = store.scan_delayed(Some(after), PAGE).await?;
+            page = store.scan_delayed(Some(after), PAGE_SIZE).await?;
         }
     }
 
     async fn hand_to_workers(&self, store: u64, is_own: bool, Contents { sessions, delayed, notes }: Contents) {
         let (receipts, mut sessions) = (Arc::new(Receipts::of(&notes)), sessions.into_iter());
         let pages = std::iter::from_fn(|| {
-            Some(sessions.by_ref().take(PAGE).collect::<Vec<_>>()).filter(|page| !page.is_empty())
+            Some(sessions.by_ref().take(PAGE_SIZE).collect::<Vec<_>>()).filter(|page| !page.is_empty())
         });
         pipelined(pages, |page| async {
             self.parts.host.load_sessions(page, receipts.clone()).await;
@@ -223,7 +223,7 @@ impl Handoff {
         })
         .await;
         self.parts.host.load_delayed(delayed).await;
-        let in_doubt: Vec<_> = notes.into_iter().filter_map(|note| self.in_doubt_of(note, is_own)).collect();
+        let in_doubt: Vec<_> = notes.into_iter().filter_map(|note| self.in_doubt_from_note(note, is_own)).collect();
         let round = &mut self.state.lock().round;
         round.loaded.insert(store, receipts);
         round.in_doubt.extend(in_doubt);

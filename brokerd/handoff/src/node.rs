@@ -13,7 +13,7 @@ use tokio::time::Instant;
 use super::in_doubt::InDoubt;
 use super::ports::{Contact, Parts};
 use super::raft::{self, Decision};
-use super::saved::Saved;
+use super::saved::ViewFile;
 use super::timeouts;
 use super::view::{Departure, Member, Replica, View};
 use super::wire::{Intent, Merged, Status, Step};
@@ -22,20 +22,20 @@ use super::wire::{Intent, Merged, Status, Step};
 pub struct Handoff {
     pub(super) parts: Parts,
     pub(super) outgoing: Arc<Outgoing>,
-    pub(super) raft: raft::Slot,
+    pub(super) raft: raft::InstanceSlot,
     pub(super) state: Mutex<State>,
     /// Signals every change of the state that a task may wait for.
     pub(super) changed: watch::Sender<()>,
     /// The text of the file `view`, locked while it is written.
-    pub(super) written: Arc<tokio::sync::Mutex<String>>,
+    pub(super) saved_text: Arc<tokio::sync::Mutex<String>>,
     /// Held while the workers take a step, so that an eviction does not overlap it.
-    pub(super) stepping: tokio::sync::Mutex<()>,
+    pub(super) step_lock: tokio::sync::Mutex<()>,
     /// Held while a replica is created.
-    pub(super) opening: Mutex<()>,
+    pub(super) open_lock: Mutex<()>,
 }
 
 pub(super) struct State {
-    pub(super) saved: Saved,
+    pub(super) saved: ViewFile,
     /// The cluster and the number of the last view that was handed to the disk.
     pub(super) last_saved: Option<(u64, u64)>,
     pub(super) role: Role,
@@ -56,7 +56,7 @@ pub(super) struct State {
     /// Whether a new replica is being sent to a node that has not failed to write one.
     pub(super) is_copying: bool,
     /// The replicas on this node, by their ids.
-    pub(super) held: BTreeMap<u64, HeldReplica>,
+    pub(super) replicas: BTreeMap<u64, HeldReplica>,
     /// The nodes that an operator has removed, while the view still has them.
     pub(super) removed: Vec<String>,
     /// The nodes that have answered the last request with the view of an unrelated cluster.
@@ -107,13 +107,13 @@ pub(super) enum Replication {
 
 pub(super) struct HeldReplica {
     pub(super) store: u64,
-    pub(super) held: Arc<dyn store::Held>,
+    pub(super) data: Arc<dyn store::ReplicaStore>,
     /// The generation of the owner that sends the replica. `None` once that owner has dropped it.
     pub(super) sender: Option<u64>,
     /// The number of this node's view when the replica was created.
-    pub(super) began: u64,
+    pub(super) created_in: u64,
     /// After a failed import: the time before which the replica is not offered, and the last delay.
-    pub(super) unfit: Option<(Instant, std::time::Duration)>,
+    pub(super) backoff: Option<(Instant, std::time::Duration)>,
     /// Whether the sessions into which it has moved messages belong to an unfinished import.
     pub(super) is_parked: bool,
 }
@@ -130,7 +130,7 @@ pub(super) struct Round {
     /// The stores whose sessions were loaded, with their receipts.
     pub(super) loaded: BTreeMap<u64, Arc<Receipts>>,
     /// The receipts of earlier rounds, kept while an offline store may have an outbox. Each failover adds one entry.
-    pub(super) earlier: Vec<Arc<Receipts>>,
+    pub(super) old_receipts: Vec<Arc<Receipts>>,
     /// A replica that is in the local store, but not with the workers yet.
     pub(super) imported: Option<super::load::Imported>,
     /// The notes of the local store's last owner.
@@ -151,8 +151,8 @@ impl Handoff {
     }
 
     /// This process in a view.
-    pub(super) fn own<'v>(&self, view: &'v View) -> Option<&'v Member> {
-        view.process(self.name(), self.parts.network.generation())
+    pub(super) fn own_member<'v>(&self, view: &'v View) -> Option<&'v Member> {
+        view.find_process(self.name(), self.parts.network.generation())
     }
 
     pub(super) fn count(&self, metric: Metric, count: u64) {
@@ -183,10 +183,10 @@ impl Handoff {
 
     /// Writes the file `view` if it has changed. Returns false if that fails.
     pub(super) async fn save(self: &Arc<Self>) -> bool {
-        let mut written = self.written.clone().lock_owned().await;
+        let mut written = self.saved_text.clone().lock_owned().await;
         let (text, reserve) = {
             let saved = &self.state.lock().saved;
-            (saved.encode(), saved.reserve())
+            (saved.encode(), saved.reserved_size())
         };
         if *written == text {
             self.state.lock().save_error = None;
@@ -213,7 +213,7 @@ impl Handoff {
     }
 
     /// Adopts a peer's view if it follows the local view, or if this node's cluster has to merge into the peer's.
-    pub(super) fn learn(&self, decision: &Decision, is_serving: bool) {
+    pub(super) fn learn_view(&self, decision: &Decision, is_serving: bool) {
         let view = &decision.view;
         let gives_way = {
             let mut state = self.state.lock();
@@ -257,16 +257,16 @@ impl Handoff {
                 state.has_sessions = true;
                 self.parts.network.unpin();
             }
-            self.install(state, decision.clone());
+            self.install_view(state, decision.clone());
         });
     }
 
-    pub(super) fn install(&self, state: &mut State, Decision { view, group }: Decision) {
+    pub(super) fn install_view(&self, state: &mut State, Decision { view, group }: Decision) {
         if group.is_some() && state.saved.raft.is_none() {
             tracing::info!(view = view.number, "the cluster agrees on its views with Raft");
         }
         let before = state.saved.view.take();
-        let is_member = self.own(&view).is_some();
+        let is_member = self.own_member(&view).is_some();
         if before.as_ref().is_none_or(|before| (before.cluster, before.round) != (view.cluster, view.round)) {
             (state.round.target, state.round.done) = (Step::None, Step::None);
             log_round(before.as_ref(), &view);
@@ -291,7 +291,7 @@ impl Handoff {
     }
 
     /// The members that this node considers down.
-    pub(super) fn down<'v>(&self, state: &State, view: &'v View, contacts: &[Contact]) -> Vec<&'v Member> {
+    pub(super) fn down_members<'v>(&self, state: &State, view: &'v View, contacts: &[Contact]) -> Vec<&'v Member> {
         let has_waited = state.role != Role::Joining || state.since.elapsed() >= self.parts.timeouts.join;
         let is_down = |member: &&Member| match contacts.iter().find(|contact| contact.name == member.name) {
             _ if member.name == self.name() => false,
@@ -323,7 +323,7 @@ impl Handoff {
             _ => return Service::Refusing,
         };
         let contacts = self.parts.network.contacts();
-        let down = self.down(state, view, &contacts);
+        let down = self.down_members(state, view, &contacts);
         let answers = |voter: &Member| {
             view.members.contains(voter) && !down.contains(&voter)
                 || contacts.iter().any(|contact| contact.name == voter.name && contact.is_linked)
@@ -342,8 +342,9 @@ impl Handoff {
     pub(super) fn update_service(&self, state: &mut State) {
         self.extend_pause(state);
         let mut service = self.service(state);
-        self.follow_import(state, service);
-        let named = state.saved.view.as_ref().and_then(|view| view.store(self.own(view)?.store)?.replica.as_ref());
+        self.update_importing(state, service);
+        let named =
+            state.saved.view.as_ref().and_then(|view| view.store(self.own_member(view)?.store)?.replica.as_ref());
         self.outgoing.set_named(
             service.is_serving()
                 && matches!(&state.replication, Replication::InSync { replica, .. } if named == Some(replica)),
@@ -372,7 +373,7 @@ impl Handoff {
     }
 
     /// Whether links are still opening.
-    pub(super) fn is_patient(&self, state: &State) -> bool {
+    pub(super) fn awaits_links(&self, state: &State) -> bool {
         let limits = &self.parts.timeouts;
         let is_late = !state.service.is_serving()
             && state.service != Service::Refusing
@@ -383,7 +384,7 @@ impl Handoff {
     /// Whether this node should leave as its store has failed: it cannot load sessions, or its replica can serve them.
     pub(super) fn must_stand_down(&self, state: &State) -> bool {
         let Some(since) = state.store_down_since else { return false };
-        let own = state.saved.view.as_ref().and_then(|view| view.store(self.own(view)?.store));
+        let own = state.saved.view.as_ref().and_then(|view| view.store(self.own_member(view)?.store));
         let helps = !state.is_loaded || own.is_some_and(|store| store.replica.is_some());
         state.role == Role::Joining || helps && since.elapsed() >= timeouts::STORE_DOWN
     }
@@ -408,7 +409,7 @@ impl Handoff {
             }
             Replication::Dropping { reported, .. } => (None, *reported == Some(view.number)),
         };
-        let is_fit = |held: &HeldReplica| held.unfit.is_none_or(|(until, _)| until <= Instant::now());
+        let is_fit = |held: &HeldReplica| held.backoff.is_none_or(|(until, _)| until <= Instant::now());
         let store = state.label.map_or(0, |label| label.store);
         Some(Status {
             name: self.name().to_owned(),
@@ -418,22 +419,22 @@ impl Handoff {
             zone: self.parts.zone.clone(),
             allows_raft: self.parts.network.allows_raft(),
             raft: state.raft_report(),
-            linked: linked(&contacts),
-            down: self.down(&state, &view, &contacts).iter().map(|member| member.name.clone()).collect(),
+            linked: linked_peers(&contacts),
+            down: self.down_members(&state, &view, &contacts).iter().map(|member| member.name.clone()).collect(),
             store,
             commits: self.outgoing.commits(),
             is_durable: self.parts.store.caps().survives != store::Survives::Nothing,
             replicas: state
-                .held
+                .replicas
                 .iter()
                 .filter(|(_, one)| is_fit(one))
-                .filter_map(|(id, one)| Some((*id, one.held.commits()?)))
+                .filter_map(|(id, one)| Some((*id, one.data.commits()?)))
                 .collect(),
             replica,
             needs_view,
             step: state.round.done,
             can_seal: true,
-            is_clearing: super::returning::must_clear(&state, &contacts),
+            is_clearing: super::rejoin::must_clear(&state, &contacts),
             intent: state.intent,
             departure: match state.role {
                 Role::Leaving(departure) => Some(departure),
@@ -446,7 +447,7 @@ impl Handoff {
     }
 }
 
-pub(super) fn linked(contacts: &[Contact]) -> Vec<(String, u64)> {
+pub(super) fn linked_peers(contacts: &[Contact]) -> Vec<(String, u64)> {
     contacts
         .iter()
         .filter(|contact| contact.is_linked)

@@ -11,19 +11,19 @@ use super::node::{Handoff, State};
 use super::raft::{Decision, Group};
 use super::timeouts;
 use super::view::{Member, View, new_id};
-use super::wire::{Answer, Ask, Status, Vote};
+use super::wire::{Answer, Command, Status, Vote};
 
 impl Handoff {
     /// One poll for each view is enough, because a node changes its version only with a restart.
     pub(super) fn wants_switch(&self, state: &State, view: &View) -> bool {
         let is_open = state.saved.raft.is_none() && state.switch_refused != Some((view.cluster, view.number));
-        is_open && is_complete(state, view) && view.voters().next().is_some_and(|first| first.name == self.name())
+        is_open && is_stable(state, view) && view.voters().next().is_some_and(|first| first.name == self.name())
     }
 
     /// Whether the cluster can switch now. All members must have answered.
     pub(super) fn check_switch(&self, view: &View, statuses: &[Status]) -> bool {
         let mut state = self.state.lock();
-        if state.saved.raft.is_some() || !is_complete(&state, view) {
+        if state.saved.raft.is_some() || !is_stable(&state, view) {
             return false;
         }
         let is_allowed = statuses.iter().all(|status| status.allows_raft);
@@ -32,7 +32,7 @@ impl Handoff {
     }
 
     /// False once the switch may have been chosen. A node without Raft would repeat that decision without its group.
-    pub(super) fn hears_older_nodes(&self) -> bool {
+    pub(super) fn accepts_older_nodes(&self) -> bool {
         let saved = &self.state.lock().saved;
         saved.raft.is_none() && saved.acceptor.accepted.as_ref().is_none_or(|(_, next)| next.group.is_none())
     }
@@ -58,15 +58,15 @@ impl Handoff {
         // A directory may have a new name.
         let is_voter = |status: &&Status| view.voters().any(|voter| voter.directory == status.directory);
         let voters: Vec<String> = statuses.iter().filter(is_voter).map(|status| status.name.clone()).collect();
-        let promises = self.ask_all(voters.clone(), Some(view), Ask::Prepare(ballot), is_majority).await;
+        let promises = self.request_all(voters.clone(), Some(view), Command::Prepare(ballot), is_majority).await;
         let votes = || promises.iter().filter_map(|answer| answer.vote.as_ref());
         *attempt = votes().map(|vote| vote.promised.0).fold(*attempt, u64::max).min(u64::MAX / 2);
         if !is_majority(&promises) {
             return None;
         }
-        let chosen = value(votes().filter_map(|vote| vote.accepted.clone()), next);
+        let chosen = choose_value(votes().filter_map(|vote| vote.accepted.clone()), next);
         let accepts =
-            self.ask_all(voters, Some(view), Ask::Accept(ballot, Box::new(chosen.clone())), is_majority).await;
+            self.request_all(voters, Some(view), Command::Accept(ballot, Box::new(chosen.clone())), is_majority).await;
         is_majority(&accepts).then_some(chosen)
     }
 
@@ -88,7 +88,7 @@ impl Handoff {
 }
 
 /// Whether all stores have replicas, and no absent node is likely to return with the older version.
-fn is_complete(state: &State, view: &View) -> bool {
+fn is_stable(state: &State, view: &View) -> bool {
     let has_replicas = view.members.len() == 1 || view.stores.iter().all(|store| store.replica.is_some());
     let has_waited = view.members.iter().any(|member| member.joined == view.round)
         || state.since.elapsed() >= timeouts::SWITCH_DELAY;
@@ -125,7 +125,7 @@ impl<T> Acceptor<T> {
 }
 
 /// The value to propose after promises of a majority. One that may have been chosen comes first.
-fn value<T>(accepted: impl IntoIterator<Item = (Ballot, T)>, own: T) -> T {
+fn choose_value<T>(accepted: impl IntoIterator<Item = (Ballot, T)>, own: T) -> T {
     accepted.into_iter().max_by_key(|(ballot, _)| *ballot).map_or(own, |(_, value)| value)
 }
 
@@ -133,7 +133,7 @@ fn value<T>(accepted: impl IntoIterator<Item = (Ballot, T)>, own: T) -> T {
 mod tests {
     use std::collections::HashSet;
 
-    use super::{Acceptor, Ballot, value};
+    use super::{Acceptor, Ballot, choose_value};
 
     #[derive(Clone, Default, PartialEq, Eq, Hash)]
     struct Proposer {
@@ -161,8 +161,10 @@ mod tests {
                         proposer.promises[a] = Some(acceptor.accepted.filter(|_| keeps_accepted));
                     }
                     if proposer.promises.iter().flatten().count() >= 2 {
-                        proposer.proposed =
-                            Some(value(std::mem::take(&mut proposer.promises).into_iter().flatten().flatten(), p));
+                        proposer.proposed = Some(choose_value(
+                            std::mem::take(&mut proposer.promises).into_iter().flatten().flatten(),
+                            p,
+                        ));
                     }
                 }
                 if seen.insert(next.clone()) {
@@ -179,7 +181,7 @@ mod tests {
     }
 
     #[test]
-    fn forgotten_votes_choose_several() {
+    fn forgetting_votes_allows_several_values() {
         assert!(most_values_chosen(false) > 1);
     }
 }

@@ -4,18 +4,18 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use brokerd_base::metrics::Metric;
-use store::{Held, Piece, Replicas, StoreError, Taken};
+use store::{ChunkAck, ReplicaStore, Replicas, RowChunk, StoreError};
 
 use super::node::{Handoff, HeldReplica, Role, State};
 use super::view::View;
-use super::wire::{PieceAnswer, PieceRequest};
+use super::wire::{ChunkRequest, ChunkResponse};
 
-fn name(store: u64, replica: u64) -> String {
+fn directory_name(store: u64, replica: u64) -> String {
     format!("{store:016x}-{replica:016x}")
 }
 
 /// `None` for a directory of the operator, such as `2026-01`.
-fn ids(name: &str) -> Option<(u64, u64)> {
+fn parse_name(name: &str) -> Option<(u64, u64)> {
     let (store, replica) = name.split_once('-').filter(|(store, replica)| store.len() == 16 && replica.len() == 16)?;
     Some((u64::from_str_radix(store, 16).ok()?, u64::from_str_radix(replica, 16).ok()?))
 }
@@ -32,7 +32,7 @@ fn is_needed(view: &View, id: u64, replica: &HeldReplica) -> bool {
         view.members.iter().any(|member| member.store == replica.store && Some(member.generation) == replica.sender);
     match view.store(replica.store).map(|store| store.replica.as_ref()) {
         // The owner may have dropped the named replica in a view that this node has not seen yet.
-        Some(Some(named)) => named.id == id || is_sent && replica.began >= view.number,
+        Some(Some(named)) => named.id == id || is_sent && replica.created_in >= view.number,
         Some(None) => is_sent,
         None => false,
     }
@@ -47,7 +47,7 @@ impl Opened {
     pub async fn open(replicas: Arc<dyn Replicas>) -> Self {
         let open = move || {
             let open_one = |name: String| {
-                let (store, id) = ids(&name)?;
+                let (store, id) = parse_name(&name)?;
                 let opened = replicas
                     .open(&name)
                     .inspect_err(|error| tracing::error!(%error, "cannot read a replica: deleting it"));
@@ -57,7 +57,14 @@ impl Opened {
                 }
                 Some((
                     id,
-                    HeldReplica { store, held: held?.into(), sender: None, began: 0, unfit: None, is_parked: false },
+                    HeldReplica {
+                        store,
+                        data: held?.into(),
+                        sender: None,
+                        created_in: 0,
+                        backoff: None,
+                        is_parked: false,
+                    },
                 ))
             };
             replicas.names().into_iter().filter_map(open_one).collect()
@@ -69,11 +76,11 @@ impl Opened {
 impl Handoff {
     pub(super) async fn delete_replicas(&self) {
         let unneeded: Vec<(u64, HeldReplica)> = {
-            let State { saved, held, role, .. } = &mut *self.state.lock();
+            let State { saved, replicas: held, role, .. } = &mut *self.state.lock();
             let Some(view) = saved.view.as_ref().filter(|_| *role == Role::Member) else { return };
             held.extract_if(.., |id, replica| !is_needed(view, *id, replica)).collect()
         };
-        for (id, HeldReplica { store, held, is_parked, .. }) in unneeded {
+        for (id, HeldReplica { store, data: held, is_parked, .. }) in unneeded {
             if let Some(moved) = held.moved() {
                 self.delete_moved(store, moved, is_parked);
             }
@@ -81,35 +88,35 @@ impl Handoff {
             drop(brokerd_base::blocking(move || {
                 let _ = held.seal(); // waits for a chunk that is being written
                 drop(held);
-                if let Err(error) = replicas.remove(&name(store, id)) {
+                if let Err(error) = replicas.remove(&directory_name(store, id)) {
                     tracing::warn!(%error, "cannot remove the replica of another node's sessions");
                 }
             }));
         }
     }
 
-    pub(super) async fn on_piece(self: &Arc<Self>, request: PieceRequest) -> PieceAnswer {
-        let PieceRequest { store, replica, generation, at, rows, ends, is_whole, wall } = request;
+    pub(super) async fn on_chunk(self: &Arc<Self>, request: ChunkRequest) -> ChunkResponse {
+        let ChunkRequest { store, replica, generation, at, rows, ends, is_whole, wall } = request;
         let ahead = wall.wrapping_sub(self.parts.time.read().wall).cast_signed();
         let this = self.clone();
         // The thread finishes even if the request times out, so a repeated chunk finds the replica.
         let take = move || {
             let held = this.find_or_open(store, replica, generation, at == 0)?;
-            held.map(|held| held.take(&Piece { at, rows, ends, is_whole }, ahead)).transpose()
+            held.map(|held| held.take(&RowChunk { at, rows, ends, is_whole }, ahead)).transpose()
         };
         if !is_owner(&self.state.lock(), store, generation) {
-            return PieceAnswer::default(); // one of the two nodes lags, or the sender is fenced
+            return ChunkResponse::default(); // one of the two nodes lags, or the sender is fenced
         }
         match brokerd_base::blocking(take).await {
-            Ok(Ok(Some(Taken::UpTo(up_to)))) => PieceAnswer { up_to: Some(up_to), ..PieceAnswer::default() },
-            Ok(Ok(Some(Taken::Missing) | None)) => PieceAnswer { is_missing: true, ..PieceAnswer::default() },
+            Ok(Ok(Some(ChunkAck::UpTo(up_to)))) => ChunkResponse { up_to: Some(up_to), ..ChunkResponse::default() },
+            Ok(Ok(Some(ChunkAck::Missing) | None)) => ChunkResponse { is_missing: true, ..ChunkResponse::default() },
             Ok(Err(error)) => {
                 tracing::error!(%error, "cannot store a replica of another node's sessions");
                 self.count(Metric::CopiesDropped, 1);
-                self.update(|state| state.held.get_mut(&replica).into_iter().for_each(|held| held.sender = None));
-                PieceAnswer { has_failed: true, ..PieceAnswer::default() }
+                self.update(|state| state.replicas.get_mut(&replica).into_iter().for_each(|held| held.sender = None));
+                ChunkResponse { has_failed: true, ..ChunkResponse::default() }
             }
-            Err(_) => PieceAnswer::default(),
+            Err(_) => ChunkResponse::default(),
         }
     }
 
@@ -120,23 +127,31 @@ impl Handoff {
         id: u64,
         generation: u64,
         is_first: bool,
-    ) -> Result<Option<Arc<dyn Held>>, StoreError> {
-        let find = || self.state.lock().held.get(&id).map(|replica| replica.held.clone());
+    ) -> Result<Option<Arc<dyn ReplicaStore>>, StoreError> {
+        let find = || self.state.lock().replicas.get(&id).map(|replica| replica.data.clone());
         if let found @ Some(_) = find() {
             return Ok(found);
         }
-        let _opening = self.opening.lock();
+        let _opening = self.open_lock.lock();
         if let (found @ Some(_), _) | (found, false) = (find(), is_first) {
             return Ok(found);
         }
-        let opened = self.parts.replicas.open(&name(store, id));
-        let held: Arc<dyn Held> = opened.inspect_err(|_| drop(self.parts.replicas.remove(&name(store, id))))?.into();
-        let State { held: replicas, saved, .. } = &mut *self.state.lock();
+        let opened = self.parts.replicas.open(&directory_name(store, id));
+        let held: Arc<dyn ReplicaStore> =
+            opened.inspect_err(|_| drop(self.parts.replicas.remove(&directory_name(store, id))))?.into();
+        let State { replicas, saved, .. } = &mut *self.state.lock();
         let began = saved.view.as_ref().map_or(0, |view| view.number);
         replicas.values_mut().filter(|earlier| earlier.store == store).for_each(|earlier| earlier.sender = None);
         replicas.insert(
             id,
-            HeldReplica { store, held: held.clone(), sender: Some(generation), began, unfit: None, is_parked: false },
+            HeldReplica {
+                store,
+                data: held.clone(),
+                sender: Some(generation),
+                created_in: began,
+                backoff: None,
+                is_parked: false,
+            },
         );
         Ok(Some(held))
     }

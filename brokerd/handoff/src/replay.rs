@@ -14,7 +14,7 @@ use super::view::View;
 use super::wire::{self, Message, Replay};
 
 /// The limits of a request. A larger message gets its own request.
-const PAGE: usize = 1024;
+const PAGE_MESSAGES: usize = 1024;
 const PAGE_BYTES: usize = 256 << 10;
 /// A link carries no larger request.
 const MAX_BYTES: usize = (8 << 20) - (64 << 10);
@@ -39,14 +39,14 @@ pub(super) fn restore_order<T>(messages: &mut Vec<T>, id: impl Fn(&T) -> Message
 }
 
 /// The first messages that fit into one request.
-pub(super) fn page(messages: &[InDoubt]) -> &[InDoubt] {
+pub(super) fn first_page(messages: &[InDoubt]) -> &[InDoubt] {
     let mut bytes = 0;
     let fits = |one: &&InDoubt| {
         let is_first = bytes == 0;
         bytes += one.replayed.message.heap_size();
         is_first || bytes <= PAGE_BYTES
     };
-    &messages[..messages.iter().take(PAGE).take_while(fits).count()]
+    &messages[..messages.iter().take(PAGE_MESSAGES).take_while(fits).count()]
 }
 
 impl Handoff {
@@ -54,7 +54,7 @@ impl Handoff {
         restore_order(&mut self.state.lock().round.in_doubt, |one| one.replayed.message.id);
         let mut first = 0;
         loop {
-            let page = page(self.state.lock().round.in_doubt.get(first..)?).to_vec();
+            let page = first_page(self.state.lock().round.in_doubt.get(first..)?).to_vec();
             if page.is_empty() {
                 return Some(());
             }
@@ -87,8 +87,10 @@ impl Handoff {
                 audience: replayed.audience as u32,
             }
         };
-        let request =
-            wire::protobuf(wire::REPLAY, &Replay { round: view.round, messages: page.iter().map(encode).collect() });
+        let request = wire::encode_protobuf(
+            wire::REPLAY,
+            &Replay { round: view.round, messages: page.iter().map(encode).collect() },
+        );
         let (mut served, mut is_stored) = (BTreeSet::new(), request.len() <= MAX_BYTES || view.members.len() == 1);
         // The held queues can be long, and only the importer has sessions for them.
         let importer = view
@@ -97,10 +99,10 @@ impl Handoff {
             .and_then(|store| store.importer.as_deref());
         let is_asked =
             move |name: &str| if is_stored { importer.is_none_or(|it| it == name) } else { name == self.name() };
-        for answer in self.ask_members(view, is_asked, request).await? {
+        for answer in self.request_members(view, is_asked, request).await? {
             let answer: wire::Replayed = wire::read_protobuf(wire::REPLAY, &answer)?;
             is_stored &= !answer.has_failed;
-            served.extend(answer.places.into_iter().zip(answer.groups));
+            served.extend(answer.indexes.into_iter().zip(answer.groups));
         }
         let host = &self.parts.host;
         let matching = host.groups(page.iter().map(|one| one.replayed.message.clone()).collect()).await;
@@ -126,7 +128,7 @@ impl Handoff {
         let receipts: Vec<Arc<store::Receipts>> = {
             let state = self.state.lock();
             state.saved.view.as_ref().filter(|view| view.round == round && !view.is_settled())?;
-            state.round.loaded.values().chain(&state.round.earlier).cloned().collect()
+            state.round.loaded.values().chain(&state.round.old_receipts).cloned().collect()
         };
         let now = self.parts.time.now();
         let decode = |sent: Message| {
@@ -154,7 +156,7 @@ impl Handoff {
         }
         let (places, groups) = served.into_iter().map(|(place, group)| (place as u64, group)).unzip();
         let has_failed = !self.parts.host.commit().await;
-        self.unless_stopping(Some(wire::Replayed { places, groups, has_failed }))
+        self.unless_stopping(Some(wire::Replayed { indexes: places, groups, has_failed }))
     }
 }
 

@@ -10,29 +10,31 @@ use super::node::{Handoff, Role};
 use super::raft::Decision;
 use super::timeouts;
 use super::view::View;
-use super::wire::{self, Answer, Ask, Control, Step};
+use super::wire::{self, Answer, Command, Control, Step};
 
 impl Handoff {
     /// Answers another node. The answer is empty if the request is invalid, or if the sender has to try again.
     pub async fn answer(self: Arc<Self>, request: Bytes) -> Bytes {
         let answer = async {
             match *request.first()? {
-                wire::CONTROL => {
-                    Some(wire::json(wire::CONTROL, &self.on_control(wire::read_json(wire::CONTROL, &request)?).await))
-                }
+                wire::CONTROL => Some(wire::encode_json(
+                    wire::CONTROL,
+                    &self.on_control(wire::read_json(wire::CONTROL, &request)?).await,
+                )),
                 wire::RAFT => self.on_raft(&request).await,
-                wire::PIECE => {
-                    Some(wire::protobuf(wire::PIECE, &self.on_piece(wire::read_protobuf(wire::PIECE, &request)?).await))
-                }
-                wire::CONTEST => Some(wire::protobuf(
+                wire::CHUNK => Some(wire::encode_protobuf(
+                    wire::CHUNK,
+                    &self.on_chunk(wire::read_protobuf(wire::CHUNK, &request)?).await,
+                )),
+                wire::CONTEST => Some(wire::encode_protobuf(
                     wire::CONTEST,
                     &self.on_contest(wire::read_protobuf(wire::CONTEST, &request)?).await?,
                 )),
-                wire::FILTERS => Some(wire::protobuf(
+                wire::FILTERS => Some(wire::encode_protobuf(
                     wire::FILTERS,
                     &self.on_filters(wire::read_protobuf(wire::FILTERS, &request)?)?,
                 )),
-                wire::REPLAY => Some(wire::protobuf(
+                wire::REPLAY => Some(wire::encode_protobuf(
                     wire::REPLAY,
                     &self.on_replay(wire::read_protobuf(wire::REPLAY, &request)?).await?,
                 )),
@@ -53,30 +55,30 @@ impl Handoff {
 
     /// Asks these nodes, which may include this one, and learns their views. Returns the answers that belong to `view`,
     /// as soon as they are `enough`.
-    pub(super) async fn ask_all(
+    pub(super) async fn request_all(
         self: &Arc<Self>,
         nodes: Vec<String>,
         view: Option<&View>,
-        ask: Ask,
+        ask: Command,
         enough: impl Fn(&[Answer]) -> bool,
     ) -> Vec<Answer> {
         let decision = self.state.lock().saved.decision();
         if decision.as_ref().map(|it| &it.view) != view {
             return Vec::new(); // the group of an earlier view is not known any more
         }
-        self.ask_with(nodes, decision.as_ref(), ask, enough).await
+        self.request_with(nodes, decision.as_ref(), ask, enough).await
     }
 
     /// Like [`Self::request_all`], with a decision that this node need not have learned.
-    pub(super) async fn ask_with(
+    pub(super) async fn request_with(
         self: &Arc<Self>,
         nodes: Vec<String>,
         decision: Option<&Decision>,
-        ask: Ask,
+        ask: Command,
         enough: impl Fn(&[Answer]) -> bool,
     ) -> Vec<Answer> {
         let control = Control { view: decision.cloned(), knows_raft: true, is_serving: self.is_serving(), ask };
-        let (request, view) = (wire::json(wire::CONTROL, &control), decision.map(|it| &it.view));
+        let (request, view) = (wire::encode_json(wire::CONTROL, &control), decision.map(|it| &it.view));
         let mut asked = JoinSet::new();
         for node in nodes {
             let (this, request) = (self.clone(), request.clone());
@@ -92,12 +94,12 @@ impl Handoff {
         while !enough(&answers)
             && let Some(answer) = asked.join_next().await
         {
-            match answer.ok().flatten().filter(|(_, answer)| answer.knows_raft || self.hears_older_nodes()) {
+            match answer.ok().flatten().filter(|(_, answer)| answer.knows_raft || self.accepts_older_nodes()) {
                 Some((node, Answer { view: Some(theirs), is_serving, .. })) => {
                     let is_related =
                         |own: &View| own.has_lineage(theirs.view.cluster) || theirs.view.has_lineage(own.cluster);
                     unrelated.extend((!view.is_none_or(is_related)).then_some(node));
-                    self.learn(&theirs, is_serving);
+                    self.learn_view(&theirs, is_serving);
                 }
                 answer => answers.extend(answer.map(|(_, answer)| answer)),
             }
@@ -114,18 +116,18 @@ impl Handoff {
     }
 
     async fn on_control(self: &Arc<Self>, Control { view, knows_raft, is_serving, ask }: Control) -> Answer {
-        let is_heard = knows_raft || self.hears_older_nodes();
-        view.iter().filter(|_| is_heard).for_each(|view| self.learn(view, is_serving));
+        let is_heard = knows_raft || self.accepts_older_nodes();
+        view.iter().filter(|_| is_heard).for_each(|view| self.learn_view(view, is_serving));
         let mut answer = Answer { knows_raft: true, ..Answer::default() };
         match ask {
             _ if !is_heard || !self.has_decision(view.as_ref()) => {}
-            Ask::Nudge => self.update(|state| state.is_nudged = true),
-            Ask::Poll(step) => {
+            Command::Nudge => self.update(|state| state.is_nudged = true),
+            Command::Poll(step) => {
                 self.work_towards(step).await;
                 answer.status = self.status();
             }
-            Ask::Prepare(ballot) => answer.vote = self.paxos_vote(ballot, None).await,
-            Ask::Accept(ballot, next) => answer.vote = self.paxos_vote(ballot, Some(*next)).await,
+            Command::Prepare(ballot) => answer.vote = self.paxos_vote(ballot, None).await,
+            Command::Accept(ballot, next) => answer.vote = self.paxos_vote(ballot, Some(*next)).await,
         }
         if is_heard && self.has_decision(view.as_ref()) {
             return answer;

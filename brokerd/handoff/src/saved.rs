@@ -14,7 +14,7 @@ const CHECKSUM: &str = r#","checksum":"#;
 const RESERVED_VIEWS: usize = 6;
 
 #[derive(Debug, Default, Serialize, Deserialize)]
-pub(super) struct Saved {
+pub(super) struct ViewFile {
     pub(super) directory: u64,
     pub(super) view: Option<View>,
     /// For the view after `view`, until the switch to Raft.
@@ -25,7 +25,7 @@ pub(super) struct Saved {
     pub(super) raft: Option<Stored>,
 }
 
-impl Saved {
+impl ViewFile {
     /// `None` if the text is damaged.
     pub(super) fn decode(text: &str) -> Option<Self> {
         let saved: Self = serde_json::from_str(text).ok()?;
@@ -43,7 +43,7 @@ impl Saved {
     }
 
     /// The size that the file should have, so that this node can vote with a full disk.
-    pub(super) fn reserve(&self) -> usize {
+    pub(super) fn reserved_size(&self) -> usize {
         RESERVED_VIEWS * serde_json::to_vec(&self.view).map_or(0, |view| view.len())
     }
 
@@ -77,17 +77,17 @@ mod tests {
     #[test]
     fn every_changed_byte_is_noticed() {
         let members = vec![Member { is_voter: true, ..Member::default() }];
-        let mut saved = Saved::default();
+        let mut saved = ViewFile::default();
         saved.set_decision(Decision::first(
             View { members, stores: vec![StoreEntry::default()], ..View::default() },
             true,
         ));
         let text = saved.encode();
-        assert_eq!(Saved::decode(&text).and_then(|read| read.decision()), saved.decision());
+        assert_eq!(ViewFile::decode(&text).and_then(|read| read.decision()), saved.decision());
         for place in 0..text.len() {
             let mut bytes = text.clone().into_bytes();
             bytes[place] ^= 1;
-            assert!(Saved::decode(&String::from_utf8_lossy(&bytes)).is_none(), "byte {place} of {text}");
+            assert!(ViewFile::decode(&String::from_utf8_lossy(&bytes)).is_none(), "byte {place} of {text}");
         }
     }
 }

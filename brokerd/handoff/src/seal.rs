@@ -5,18 +5,18 @@ use std::sync::Arc;
 
 use brokerd_base::registry::{Audience, Service};
 use mqtt::session::Granted;
-use store::{Groups, Held, Note, StoreError};
+use store::{Groups, Note, ReplicaStore, StoreError};
 use tokio::time::Instant;
 
-use super::import::read;
+use super::import::read_replica;
 use super::in_doubt::InDoubt;
 use super::node::{Handoff, Role, State};
-use super::replay::{page, restore_order};
+use super::replay::{first_page, restore_order};
 use super::view::{StoreEntry, View};
 use super::wire::{self, Filters, Step};
 
 /// The sessions that are read at a time, and the bytes of filters in a request.
-const PAGE: usize = 4096;
+const PAGE_SESSIONS: usize = 4096;
 const PAGE_BYTES: usize = 256 << 10;
 
 impl Handoff {
@@ -32,12 +32,16 @@ impl Handoff {
     }
 
     /// `None` if a member has not answered.
-    async fn send_sealed(self: &Arc<Self>, view: &View, held: &Arc<dyn Held>) -> Result<Option<()>, StoreError> {
-        let (ahead, notes) = read(held, |held| Ok((held.seal()?, held.notes()?))).await?;
+    async fn send_sealed(
+        self: &Arc<Self>,
+        view: &View,
+        held: &Arc<dyn ReplicaStore>,
+    ) -> Result<Option<()>, StoreError> {
+        let (ahead, notes) = read_replica(held, |held| Ok((held.seal()?, held.notes()?))).await?;
         let (mut filters, mut from) = (Vec::new(), Some(None));
         while let Some(after) = from {
-            let next = read(held, move |held| {
-                held.subscriptions(after, PAGE).map(|page| (filters_of(&page.items), page.next))
+            let next = read_replica(held, move |held| {
+                held.subscriptions(after, PAGE_SESSIONS).map(|page| (filters_of(&page.items), page.next))
             });
             let (next, sent) = tokio::join!(biased; next, self.send_filters(view, filters, false));
             if sent.is_none() {
@@ -46,10 +50,10 @@ impl Handoff {
             (filters, from) = next.map(|(filters, next)| (filters, next.map(Some)))?;
         }
         let finish = async {
-            let outbox = self.outbox_in(&notes, ahead);
+            let outbox = self.outbox_messages(&notes, ahead);
             let mut rest = &outbox[..];
             while !rest.is_empty() {
-                let page = page(rest);
+                let page = first_page(rest);
                 // A member that could not store a page must not continue as if it had.
                 if !self.replay_page(view, page).await? {
                     return Some(());
@@ -62,11 +66,12 @@ impl Handoff {
     }
 
     /// The messages for plain subscribers in an outbox whose clock is `ahead`. New messages must not overtake them.
-    pub(super) fn outbox_in(&self, notes: &[Note], ahead: i64) -> Vec<InDoubt> {
+    pub(super) fn outbox_messages(&self, notes: &[Note], ahead: i64) -> Vec<InDoubt> {
         let convert = |note: &Note| {
             let Note::Outbox(row) = note else { return None };
             let expires_at = row.expires_at.map(|at| at.saturating_add_signed(ahead.saturating_neg()));
-            let mut one = self.in_doubt_of(Note::Outbox(store::Unsettled { expires_at, ..row.clone() }), false)?;
+            let mut one =
+                self.in_doubt_from_note(Note::Outbox(store::Unsettled { expires_at, ..row.clone() }), false)?;
             one.groups = Groups::Only(Vec::new()); // their receipts are known after Load
             Some(one).filter(|one| one.replayed.audience == Audience::Everybody)
         };
@@ -85,7 +90,7 @@ impl Handoff {
                 page.filters.push(filter);
             }
             page.is_last = filters.is_empty() && std::mem::take(&mut is_end_due);
-            self.ask_members(view, |_| true, wire::protobuf(wire::FILTERS, &page)).await?;
+            self.request_members(view, |_| true, wire::encode_protobuf(wire::FILTERS, &page)).await?;
         }
         Some(())
     }
@@ -97,7 +102,7 @@ impl Handoff {
     }
 
     /// The next step and the next round both change the target, so the workers pause before either begins.
-    pub(super) fn follow_import(&self, state: &mut State, service: Service) {
+    pub(super) fn update_importing(&self, state: &mut State, service: Service) {
         let is_importing =
             state.role == Role::Member && service == Service::Paused && state.round.target == Step::Import;
         if std::mem::replace(&mut state.is_importing, is_importing) != is_importing {
@@ -112,9 +117,9 @@ impl Handoff {
         let Some(view) = state.saved.view.as_ref().filter(|_| state.service == Service::Paused) else { return };
         let contacts = self.parts.network.contacts();
         let is_working = match state.role {
-            Role::Joining if view.simple_failover().is_some() => super::returning::reaches_all(view, &contacts),
-            Role::Joining => state.store_down_since.is_none() && super::returning::must_clear(state, &contacts),
-            _ => state.is_importing && self.down(state, view, &contacts).is_empty(),
+            Role::Joining if view.simple_failover().is_some() => super::rejoin::reaches_all(view, &contacts),
+            Role::Joining => state.store_down_since.is_none() && super::rejoin::must_clear(state, &contacts),
+            _ => state.is_importing && self.down_members(state, view, &contacts).is_empty(),
         };
         if is_working {
             state.since = Instant::now();

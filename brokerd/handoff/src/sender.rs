@@ -5,17 +5,17 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use store::Piece;
+use store::RowChunk;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 
 use super::node::{Handoff, Replication, Role, State};
 use super::timeouts;
 use super::view::{Member, Replica, View, new_id};
-use super::wire::{self, PieceAnswer, PieceRequest};
+use super::wire::{self, ChunkRequest, ChunkResponse};
 
 /// Why a replica is dropped.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Ended {
+enum DropReason {
     /// Its node, or this one, is no longer a member.
     Gone,
     /// Its node is missing a chunk, or a node in another zone has joined.
@@ -25,22 +25,23 @@ enum Ended {
 }
 
 /// Nodes that could not write a replica: until when each is skipped, and for how long.
-type Unfit = BTreeMap<String, (Instant, Duration)>;
+type Backoffs = BTreeMap<String, (Instant, Duration)>;
 
 impl Handoff {
     pub(super) async fn replicate(self: Arc<Self>) {
-        let (mut unfit, mut count) = (Unfit::new(), 0_u64);
+        let (mut unfit, mut count) = (Backoffs::new(), 0_u64);
         loop {
             let choose = |state: &State| {
                 let view = state.saved.view.as_ref().filter(|view| {
                     state.role == Role::Member && view.is_settled() && state.round.served == view.round
                         || state.is_importing
                 });
-                let choice = view.and_then(|view| Some((self.own(view)?.clone(), self.target(view, &unfit)?.clone())));
-                self.outgoing.explain(self.why_none(state, &unfit));
+                let choice = view
+                    .and_then(|view| Some((self.own_member(view)?.clone(), self.choose_target(view, &unfit)?.clone())));
+                self.outgoing.explain(self.why_no_replica(state, &unfit));
                 choice
             };
-            let Ok((own, target)) = timeout(*timeouts::UNFIT.start(), self.wait_for(choose)).await else { continue };
+            let Ok((own, target)) = timeout(*timeouts::BACKOFF.start(), self.wait_for(choose)).await else { continue };
             count += 1;
             let replica = Replica {
                 node: target.name.clone(),
@@ -54,24 +55,24 @@ impl Handoff {
             }
             let ended = tokio::select! {
                 biased;
-                ended = self.wait_for(|state| self.must_end(state, &own, &target, &unfit)) => ended,
+                ended = self.wait_for(|state| self.drop_reason(state, &own, &target, &unfit)) => ended,
                 ended = self.send(&own, &replica) => ended,
             };
             self.state.lock().is_copying = false;
             self.drop_replica(&own, &replica).await;
-            unfit.retain(|_, (until, _)| Instant::now() < *until + *timeouts::UNFIT.end());
-            if ended == Ended::Failed {
+            unfit.retain(|_, (until, _)| Instant::now() < *until + *timeouts::BACKOFF.end());
+            if ended == DropReason::Failed {
                 tracing::warn!(holder = target.name, "a node accepts no replica of this node's sessions");
                 let pause = unfit
                     .get(&target.name)
-                    .map_or(*timeouts::UNFIT.start(), |(_, pause)| (*pause * 2).min(*timeouts::UNFIT.end()));
+                    .map_or(*timeouts::BACKOFF.start(), |(_, pause)| (*pause * 2).min(*timeouts::BACKOFF.end()));
                 unfit.insert(target.name, (Instant::now() + pause, pause));
             }
         }
     }
 
     /// A member in another zone comes first, then one with another IP address.
-    fn target<'v>(&self, view: &'v View, unfit: &Unfit) -> Option<&'v Member> {
+    fn choose_target<'v>(&self, view: &'v View, unfit: &Backoffs) -> Option<&'v Member> {
         let contacts = self.parts.network.contacts();
         let is_fit = |member: &Member| unfit.get(&member.name).is_none_or(|(until, _)| *until <= Instant::now());
         let is_beside =
@@ -79,7 +80,7 @@ impl Handoff {
         view.replica_node(self.name(), |it| is_fit(it).then(|| (it.zone == self.parts.zone, is_beside(it))))
     }
 
-    fn why_none(&self, state: &State, unfit: &Unfit) -> String {
+    fn why_no_replica(&self, state: &State, unfit: &Backoffs) -> String {
         match unfit.keys().next() {
             _ if state.role == Role::Unreplicated => {
                 "other nodes are down, or need this version and `persistence.replicas = 1`".to_owned()
@@ -91,19 +92,21 @@ impl Handoff {
         }
     }
 
-    fn must_end(&self, state: &State, own: &Member, target: &Member, unfit: &Unfit) -> Option<Ended> {
+    fn drop_reason(&self, state: &State, own: &Member, target: &Member, unfit: &Backoffs) -> Option<DropReason> {
         let view = state.saved.view.as_ref().filter(|_| matches!(state.role, Role::Member | Role::Leaving(_)));
-        let has = |member: &Member| view.is_some_and(|view| view.process(&member.name, member.generation).is_some());
-        let Some(view) = view.filter(|_| has(own) && has(target)) else { return Some(Ended::Gone) };
+        let has =
+            |member: &Member| view.is_some_and(|view| view.find_process(&member.name, member.generation).is_some());
+        let Some(view) = view.filter(|_| has(own) && has(target)) else { return Some(DropReason::Gone) };
         let is_better = |other: &Member| other.zone != own.zone && !unfit.contains_key(&other.name);
-        (target.zone == own.zone && view.is_settled() && view.members.iter().any(is_better)).then_some(Ended::Replaced)
+        (target.zone == own.zone && view.is_settled() && view.members.iter().any(is_better))
+            .then_some(DropReason::Replaced)
     }
 
-    async fn send(&self, own: &Member, replica: &Replica) -> Ended {
+    async fn send(&self, own: &Member, replica: &Replica) -> DropReason {
         loop {
             let piece = self.outgoing.next().await;
             let began = Instant::now();
-            let up_to = match self.send_piece(own, replica, &piece).await {
+            let up_to = match self.send_chunk(own, replica, &piece).await {
                 Ok(up_to) => up_to,
                 Err(ended) => return ended,
             };
@@ -117,16 +120,16 @@ impl Handoff {
             }
             // One publisher that waits for each PUBACK causes two replies: for a message, and for deleting the last.
             if replies > 2 && !piece.rows.is_empty() {
-                sleep_until(began + timeouts::GATHERING).await;
+                sleep_until(began + timeouts::BATCH_DELAY).await;
             }
         }
     }
 
     /// Sends a chunk until the replica node has it. Only a view change stops the retries to a silent node.
-    async fn send_piece(&self, own: &Member, replica: &Replica, piece: &Piece) -> Result<u64, Ended> {
-        let Piece { at, rows, ends, is_whole } = piece.clone();
+    async fn send_chunk(&self, own: &Member, replica: &Replica, piece: &RowChunk) -> Result<u64, DropReason> {
+        let RowChunk { at, rows, ends, is_whole } = piece.clone();
         let wall = self.parts.time.read().wall;
-        let request = PieceRequest {
+        let request = ChunkRequest {
             store: own.store,
             replica: replica.id,
             generation: own.generation,
@@ -136,13 +139,13 @@ impl Handoff {
             is_whole,
             wall,
         };
-        let request = wire::protobuf(wire::PIECE, &request);
+        let request = wire::encode_protobuf(wire::CHUNK, &request);
         loop {
             let answer = self.parts.network.ask(&replica.node, request.clone(), timeouts::REQUEST).await;
-            match answer.and_then(|answer| wire::read_protobuf(wire::PIECE, &answer)) {
-                Some(PieceAnswer { up_to: Some(up_to), .. }) => return Ok(up_to),
-                Some(PieceAnswer { has_failed: true, .. }) => return Err(Ended::Failed),
-                Some(PieceAnswer { is_missing: true, .. }) => return Err(Ended::Replaced),
+            match answer.and_then(|answer| wire::read_protobuf(wire::CHUNK, &answer)) {
+                Some(ChunkResponse { up_to: Some(up_to), .. }) => return Ok(up_to),
+                Some(ChunkResponse { has_failed: true, .. }) => return Err(DropReason::Failed),
+                Some(ChunkResponse { is_missing: true, .. }) => return Err(DropReason::Replaced),
                 _ => sleep(timeouts::TICK).await,
             }
         }
@@ -156,7 +159,7 @@ impl Handoff {
             reported
         });
         let is_dropped = |state: &State| {
-            let view = state.saved.view.as_ref().filter(|view| view.process(&own.name, own.generation).is_some());
+            let view = state.saved.view.as_ref().filter(|view| view.find_process(&own.name, own.generation).is_some());
             let Some(view) = view.filter(|_| matches!(state.role, Role::Member | Role::Leaving(_))) else {
                 return Some(false);
             };

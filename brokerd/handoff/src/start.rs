@@ -8,10 +8,10 @@ use store::{Note, Store, StoreError};
 use tokio::time::{Instant, timeout};
 use tokio_util::sync::CancellationToken;
 
-use super::node::{Handoff, Replication, Role, Round, State, linked};
+use super::node::{Handoff, Replication, Role, Round, State, linked_peers};
 use super::ports::Parts;
 use super::receiver::Opened;
-use super::saved::Saved;
+use super::saved::ViewFile;
 use super::timeouts;
 use super::view::{Departure, new_id};
 
@@ -27,7 +27,7 @@ impl Handoff {
     /// Whether a text is a valid file `view`.
     #[must_use]
     pub fn can_read(text: &str) -> bool {
-        Saved::decode(text).is_some()
+        ViewFile::decode(text).is_some()
     }
 
     /// Whether a store has been in a view. Its sessions may be outdated then, and only this crate may load them.
@@ -63,7 +63,7 @@ impl Handoff {
         let has_sessions = !parts.store.scan_sessions(None, 1, false).await?.items.is_empty();
         let written = saved.unwrap_or_default();
         let directory = new_id(&parts.node, parts.network.generation(), format_args!("directory"));
-        let saved = Saved::decode(&written).unwrap_or(Saved { directory, ..Saved::default() });
+        let saved = ViewFile::decode(&written).unwrap_or(ViewFile { directory, ..ViewFile::default() });
         // Former members that do not answer may have an earlier version, and their sessions are in no view.
         let is_upgrade = saved.view.is_none() && label.is_none() && parts.network.misses_member();
         let (role, service) =
@@ -82,7 +82,7 @@ impl Handoff {
             is_copying: false,
             intent: super::wire::Intent::Stays,
             replication: Replication::None,
-            held: opened.0,
+            replicas: opened.0,
             removed: Vec::new(),
             unrelated: Vec::new(),
             is_nudged: false,
@@ -99,12 +99,12 @@ impl Handoff {
         Ok(Arc::new(Self {
             parts,
             outgoing,
-            raft: super::raft::Slot::default(),
+            raft: super::raft::InstanceSlot::default(),
             state: state.into(),
             changed,
-            written: Arc::new(written.into()),
-            stepping,
-            opening: ().into(),
+            saved_text: Arc::new(written.into()),
+            step_lock: stepping,
+            open_lock: ().into(),
         }))
     }
 
@@ -160,7 +160,7 @@ impl Handoff {
 
     /// Founds a new cluster with the local store, after this node has left the others.
     pub async fn start_alone(self: &Arc<Self>, unacknowledged: Vec<brokerd_base::router::Outbound>) {
-        let _stepping = self.stepping.lock().await;
+        let _stepping = self.step_lock.lock().await;
         let deletions = self.fail_in_doubt(unacknowledged);
         if let lost @ 1.. = deletions.len() {
             tracing::warn!(lost, "dropped the messages that waited on this node for an offline store");
@@ -170,7 +170,7 @@ impl Handoff {
         self.update(|state| {
             let directory = state.saved.directory;
             (state.saved, state.role, state.since) =
-                (Saved { directory, ..Saved::default() }, Role::Joining, Instant::now());
+                (ViewFile { directory, ..ViewFile::default() }, Role::Joining, Instant::now());
             (state.round.pinned, state.round.served, state.has_sessions) = (None, 0, true);
         });
         self.parts.network.unpin();
@@ -192,7 +192,7 @@ impl Handoff {
     async fn watch(self: Arc<Self>) {
         let (mut links, mut changes) = (self.parts.network.changes(), self.changed.subscribe());
         loop {
-            self.follow_links();
+            self.check_links();
             if self.state.lock().role == Role::Fenced {
                 self.rejoin().await;
             }
@@ -218,8 +218,8 @@ impl Handoff {
         std::mem::replace(&mut state.last_saved, number) == number && state.save_error.is_none()
     }
 
-    fn follow_links(&self) {
-        let (mut state, now) = (self.state.lock(), linked(&self.parts.network.contacts()));
+    fn check_links(&self) {
+        let (mut state, now) = (self.state.lock(), linked_peers(&self.parts.network.contacts()));
         let before = (state.service, state.role);
         let has_changed = state.links.0 != now;
         if now.iter().any(|link| !state.links.0.contains(link)) {
@@ -261,7 +261,7 @@ impl Handoff {
     /// Discards everything that this process had as a member. The view decides again what becomes of its store.
     async fn rejoin(self: &Arc<Self>) {
         self.outgoing.suspend(true);
-        let _stepping = self.stepping.lock().await;
+        let _stepping = self.step_lock.lock().await;
         let is_outdated = self.state.lock().label.is_some();
         if is_outdated {
             tracing::warn!("this node is no longer in the view: it closes its connections, and joins again");

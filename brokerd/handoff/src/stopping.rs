@@ -12,19 +12,19 @@ use super::view::{Member, View};
 use super::wire::{Intent, Status};
 
 #[derive(Debug, PartialEq, Eq)]
-enum Turn {
+enum StopOrder {
     Stop,
     /// Another member has to yield, or is stopping already.
-    Insist,
-    GiveWay,
+    Wait,
+    Yield,
 }
 
 /// A member reports [`Intent::Stops`] before it polls the others. So if two poll at once, at least one sees the other.
-fn turn(own: &str, statuses: &[Status]) -> Turn {
+fn stop_order(own: &str, statuses: &[Status]) -> StopOrder {
     match statuses.iter().filter(|it| it.name != own && it.intent == Intent::Stops).map(|it| &*it.name).min() {
-        None => Turn::Stop,
-        Some(other) if own < other => Turn::Insist,
-        Some(_) => Turn::GiveWay,
+        None => StopOrder::Stop,
+        Some(other) if own < other => StopOrder::Wait,
+        Some(_) => StopOrder::Yield,
     }
 }
 
@@ -59,10 +59,10 @@ impl Handoff {
             if !view.members.iter().any(stays) {
                 break;
             }
-            match turn(self.name(), &statuses) {
-                Turn::Stop if is_ready && statuses.len() == view.members.len() => break,
-                Turn::Insist => {}
-                Turn::Stop | Turn::GiveWay => self.announce_stop(),
+            match stop_order(self.name(), &statuses) {
+                StopOrder::Stop if is_ready && statuses.len() == view.members.len() => break,
+                StopOrder::Wait => {}
+                StopOrder::Stop | StopOrder::Yield => self.announce_stop(),
             }
             // A pause has its own limit, after which the node has no majority.
             if !is_serving || needs_replica && is_copying {
@@ -98,11 +98,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn one_of_two_members_gives_way() {
+    fn one_of_two_stopping_members_yields() {
         let status = |(name, intent): (&str, Intent)| Status { name: name.into(), intent, ..Status::default() };
         let mut all = [("a", Intent::Stops), ("b", Intent::Stops), ("c", Intent::Stays)].map(status);
-        assert_eq!([turn("a", &all), turn("b", &all)], [Turn::Insist, Turn::GiveWay]);
+        assert_eq!([stop_order("a", &all), stop_order("b", &all)], [StopOrder::Wait, StopOrder::Yield]);
         all[1].intent = Intent::Drains;
-        assert_eq!(turn("a", &all), Turn::Stop);
+        assert_eq!(stop_order("a", &all), StopOrder::Stop);
     }
 }

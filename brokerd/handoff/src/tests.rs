@@ -16,8 +16,8 @@ use mqtt::{Message, Version};
 use parking_lot::Mutex;
 use platform::watch;
 use store::{
-    Claim, Delayed, DiskReplicas, DiskSettings, Held, Label, Note, Op, Receipts, Replicas, SessionHead, SessionRecord,
-    Settings, Store, Unsettled,
+    Claim, Delayed, DiskReplicas, DiskSettings, Label, Note, Op, Receipts, ReplicaStore, Replicas, SessionHead,
+    SessionRecord, Settings, Store, Unsettled,
 };
 
 use super::node::{HeldReplica, Role};
@@ -35,11 +35,11 @@ struct Calls(Arc<Mutex<Vec<&'static str>>>);
 impl Calls {
     fn record<T: Default + Send + 'static>(&self, call: &'static str) -> Boxed<'static, T> {
         self.0.lock().push(call);
-        nothing()
+        ready_default()
     }
 }
 
-fn nothing<T: Default + Send + 'static>() -> Boxed<'static, T> {
+fn ready_default<T: Default + Send + 'static>() -> Boxed<'static, T> {
     Box::pin(ready(T::default()))
 }
 
@@ -54,19 +54,19 @@ impl Host for Calls {
         self.record("quiesce")
     }
     fn take_missed(&self) -> Boxed<'_, Vec<(Replayed, Vec<Arc<str>>)>> {
-        nothing()
+        ready_default()
     }
     fn commit(&self) -> Boxed<'_, bool> {
         Box::pin(ready(true))
     }
     fn begin_tenure(&self, _: u64) -> Boxed<'_, ()> {
-        nothing()
+        ready_default()
     }
     fn load_sessions(&self, _: Vec<SessionHead>, _: Arc<Receipts>) -> Boxed<'_, ()> {
         self.record("load sessions")
     }
     fn load_delayed(&self, _: Vec<Delayed>) -> Boxed<'_, ()> {
-        nothing()
+        ready_default()
     }
     fn await_routes(&self) -> Boxed<'_, bool> {
         Box::pin(ready(true))
@@ -75,26 +75,26 @@ impl Host for Calls {
         self.record("compare")
     }
     fn contest(&self, _: Vec<Candidate>, _: bool, _: bool) -> Boxed<'_, Vec<Candidate>> {
-        nothing()
+        ready_default()
     }
     fn concede(&self, _: Vec<Candidate>, _: bool) -> Boxed<'_, ()> {
-        nothing()
+        ready_default()
     }
     fn replay(&self, messages: Arc<[Replayed]>) -> Boxed<'_, Vec<(usize, u64)>> {
-        if messages.is_empty() { nothing() } else { self.record("replay outbox") }
+        if messages.is_empty() { ready_default() } else { self.record("replay outbox") }
     }
     fn groups(&self, _: Vec<SharedMessage>) -> Boxed<'_, Vec<Vec<Arc<str>>>> {
-        nothing()
+        ready_default()
     }
     fn pass_to_groups(&self, _: Vec<(SharedMessage, Arc<str>, u64)>) -> Boxed<'_, ()> {
-        nothing()
+        ready_default()
     }
     fn settle_tickets(&self, _: Vec<(Ticket, Outcome)>) {}
     fn resume(&self, _: Option<Vec<u64>>) -> Boxed<'_, ()> {
-        nothing()
+        ready_default()
     }
     fn evict(&self) -> Boxed<'_, ()> {
-        nothing()
+        ready_default()
     }
 }
 
@@ -115,7 +115,7 @@ impl Network for Calls {
         false
     }
     fn ask<'a>(&'a self, _: &'a str, _: Bytes, _: Duration) -> Boxed<'a, Option<Bytes>> {
-        nothing()
+        ready_default()
     }
     fn set_service(&self, _: Service) {}
     fn set_members(&self, _: &[Member], _: &[Former]) {}
@@ -131,7 +131,7 @@ impl Network for Calls {
         Vec::new()
     }
     fn flush_members(&self) -> Boxed<'_, ()> {
-        nothing()
+        ready_default()
     }
     fn retain(&self, _: &SharedMessage, _: u64) {}
     fn forget_owners(&self, _: &[String]) {}
@@ -141,7 +141,7 @@ impl Network for Calls {
         false
     }
     fn renew(&self) -> Boxed<'_, Vec<Outbound>> {
-        nothing()
+        ready_default()
     }
 }
 
@@ -150,7 +150,7 @@ fn memory_store() -> Store {
 }
 
 /// A replica with one session, and one message in its outbox.
-async fn replica(replicas: &dyn Replicas) -> Arc<dyn Held> {
+async fn replica(replicas: &dyn Replicas) -> Arc<dyn ReplicaStore> {
     let owner = memory_store();
     let outgoing = owner.copies().unwrap();
     outgoing.count_commits();
@@ -216,8 +216,15 @@ async fn importer(directory: &std::path::Path, calls: &Calls) -> Arc<Handoff> {
     };
     let (handoff, held) = (Handoff::new(parts, None).await.unwrap(), replica(&*replicas).await);
     handoff.update(|state| {
-        let held = HeldReplica { store: FAILED_STORE, held, sender: None, began: 1, unfit: None, is_parked: false };
-        state.held.insert(REPLICA, held);
+        let held = HeldReplica {
+            store: FAILED_STORE,
+            data: held,
+            sender: None,
+            created_in: 1,
+            backoff: None,
+            is_parked: false,
+        };
+        state.replicas.insert(REPLICA, held);
         (state.role, state.saved.view, state.round.served) = (Role::Member, Some(view()), 1);
         state.label = Some(Label { cluster: 1, store: OWN_STORE });
     });

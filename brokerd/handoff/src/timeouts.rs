@@ -47,14 +47,14 @@ pub(super) const STOP: Duration = Duration::from_secs(20);
 
 /// While several publishers wait, the shortest time between two chunks of the replica, so that a chunk batches more
 /// changes. A chunk costs the two nodes as much as ten messages.
-pub(super) const GATHERING: Duration = Duration::from_millis(1);
+pub(super) const BATCH_DELAY: Duration = Duration::from_millis(1);
 
 /// How long a node without space for a replica is skipped, and how long a replica that could not be imported is not
 /// offered. Both grow, because each attempt copies a whole store.
-pub(super) const UNFIT: std::ops::RangeInclusive<Duration> = Duration::from_secs(2)..=Duration::from_secs(60);
+pub(super) const BACKOFF: std::ops::RangeInclusive<Duration> = Duration::from_secs(2)..=Duration::from_secs(60);
 
 /// An import waits this long for disk space. A compaction uses extra space for a few seconds.
-pub(super) const SPACE: Duration = Duration::from_secs(5);
+pub(super) const DISK_SPACE: Duration = Duration::from_secs(5);
 
 /// A store that is down reopens every second. A failover closes all connections, so it waits for several attempts.
 pub(super) const STORE_DOWN: Duration = Duration::from_secs(10);

@@ -108,7 +108,7 @@ impl View {
         self.stores.iter().find(|store| store.id == id)
     }
 
-    pub(super) fn process(&self, name: &str, generation: u64) -> Option<&Member> {
+    pub(super) fn find_process(&self, name: &str, generation: u64) -> Option<&Member> {
         self.member(name).filter(|member| member.generation == generation)
     }
 

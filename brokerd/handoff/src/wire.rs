@@ -10,7 +10,7 @@ use super::raft::{Decision, Report};
 use super::view::{Departure, Replica};
 
 pub(super) const CONTROL: u8 = 1;
-pub(super) const PIECE: u8 = 2;
+pub(super) const CHUNK: u8 = 2;
 pub(super) const CONTEST: u8 = 3;
 pub(super) const REPLAY: u8 = 4;
 pub(super) const FILTERS: u8 = 6;
@@ -23,11 +23,11 @@ pub(super) struct Control {
     #[serde(default)]
     pub(super) knows_raft: bool,
     pub(super) is_serving: bool,
-    pub(super) ask: Ask,
+    pub(super) ask: Command,
 }
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub(super) enum Ask {
+pub(super) enum Command {
     /// Asks a coordinator to poll the members.
     Nudge,
     /// Asks for the status. A member first works towards this step of the round.
@@ -151,7 +151,7 @@ pub(super) struct Merged {
 }
 
 #[derive(Clone, PartialEq, prost::Message)]
-pub(super) struct PieceRequest {
+pub(super) struct ChunkRequest {
     #[prost(fixed64, tag = "1")]
     pub(super) store: u64,
     #[prost(fixed64, tag = "2")]
@@ -174,7 +174,7 @@ pub(super) struct PieceRequest {
 
 /// If nothing is set, the sender has to try again.
 #[derive(Clone, PartialEq, prost::Message)]
-pub(super) struct PieceAnswer {
+pub(super) struct ChunkResponse {
     #[prost(uint64, optional, tag = "1")]
     pub(super) up_to: Option<u64>,
     #[prost(bool, tag = "2")]
@@ -244,7 +244,7 @@ pub(super) struct Message {
 pub(super) struct Replayed {
     /// The indexes of messages that a group has received, and the hashes of these groups.
     #[prost(uint64, repeated, tag = "1")]
-    pub(super) places: Vec<u64>,
+    pub(super) indexes: Vec<u64>,
     #[prost(fixed64, repeated, tag = "2")]
     pub(super) groups: Vec<u64>,
     /// Whether the store could not take the messages.
@@ -252,13 +252,13 @@ pub(super) struct Replayed {
     pub(super) has_failed: bool,
 }
 
-pub(super) fn json(kind: u8, value: &impl Serialize) -> Bytes {
+pub(super) fn encode_json(kind: u8, value: &impl Serialize) -> Bytes {
     let mut bytes = vec![kind];
     let _ = serde_json::to_writer(&mut bytes, value); // only maps with non-string keys can fail
     bytes.into()
 }
 
-pub(super) fn protobuf(kind: u8, value: &impl prost::Message) -> Bytes {
+pub(super) fn encode_protobuf(kind: u8, value: &impl prost::Message) -> Bytes {
     let mut bytes = Vec::with_capacity(1 + value.encoded_len());
     bytes.push(kind);
     let _ = value.encode(&mut bytes); // writing to a vector cannot fail

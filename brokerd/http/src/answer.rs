@@ -16,17 +16,17 @@ pub(super) type Answer = Response<Body>;
 
 /// The names that a request has changed, for the audit log. The response carries them if the request may lack them.
 #[derive(Clone, Debug)]
-pub(super) struct Changed(pub(super) Vec<String>);
+pub(super) struct ChangedNames(pub(super) Vec<String>);
 
 /// Why a request failed. Text from users is in backticks.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Refusal {
+pub(super) struct ApiError {
     pub(super) status: StatusCode,
     pub(super) code: &'static str,
     pub(super) message: String,
 }
 
-impl Refusal {
+impl ApiError {
     pub(super) fn new(status: StatusCode, code: &'static str, message: impl Into<String>) -> Self {
         Self { status, code, message: message.into() }
     }
@@ -35,15 +35,15 @@ impl Refusal {
         Self::new(StatusCode::BAD_REQUEST, "BAD_REQUEST", message)
     }
 
-    pub(super) fn parameter(message: impl Into<String>) -> Self {
+    pub(super) fn bad_param(message: impl Into<String>) -> Self {
         Self::new(StatusCode::BAD_REQUEST, "INVALID_PARAMETER", message)
     }
 
-    pub(super) fn missing(code: &'static str, message: impl Into<String>) -> Self {
+    pub(super) fn not_found(code: &'static str, message: impl Into<String>) -> Self {
         Self::new(StatusCode::NOT_FOUND, code, message)
     }
 
-    pub(super) fn answer(&self) -> Answer {
+    pub(super) fn to_response(&self) -> Answer {
         let mut answer = json(self.status, &serde_json::json!({ "code": self.code, "message": self.message }));
         if self.status == StatusCode::SERVICE_UNAVAILABLE {
             answer.headers_mut().insert(hyper::header::RETRY_AFTER, HeaderValue::from_static("1"));
@@ -68,19 +68,19 @@ pub(super) fn ok(value: &impl Serialize) -> Answer {
 
 pub(super) fn json(status: StatusCode, value: &impl Serialize) -> Answer {
     match serde_json::to_vec(value) {
-        Ok(text) => of(status, "application/json", text),
+        Ok(text) => with_bytes(status, "application/json", text),
         // Only maps with keys that are not text can fail.
-        Err(error) => of(StatusCode::INTERNAL_SERVER_ERROR, "text/plain; charset=utf-8", error.to_string()),
+        Err(error) => with_bytes(StatusCode::INTERNAL_SERVER_ERROR, "text/plain; charset=utf-8", error.to_string()),
     }
 }
 
-pub(super) fn done() -> Answer {
-    let mut answer = of(StatusCode::NO_CONTENT, "", Bytes::new());
+pub(super) fn no_content() -> Answer {
+    let mut answer = with_bytes(StatusCode::NO_CONTENT, "", Bytes::new());
     answer.headers_mut().remove(CONTENT_TYPE);
     answer
 }
 
-pub(super) fn of(status: StatusCode, kind: &'static str, body: impl Into<Bytes>) -> Answer {
+pub(super) fn with_bytes(status: StatusCode, kind: &'static str, body: impl Into<Bytes>) -> Answer {
     with_body(status, kind, Full::new(body.into()).boxed())
 }
 

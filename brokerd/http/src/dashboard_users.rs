@@ -4,37 +4,37 @@ use std::collections::{HashMap, HashSet};
 use std::hash::{BuildHasher, RandomState};
 use std::net::IpAddr;
 
-use brokerd_access::auth::{Access, AccessError, Credentials, Denied, Principal, fits_hash};
+use brokerd_access::auth::{Access, AccessError, Credentials, Denied, Principal, verify_password_hash};
 use brokerd_admin::grpc::{Asker, Role};
 use brokerd_config as config;
 use hyper::StatusCode;
 use parking_lot::{Mutex, RwLock};
 use tokio::sync::Semaphore;
 
-use super::answer::Refusal;
-use super::token::BETWEEN;
+use super::answer::ApiError;
+use super::token::SEPARATOR;
 
 /// Different wrong passwords for a name from one address before it must wait. A script that repeats an old password
 /// locks nobody out.
-const FREE: usize = 5;
+const FREE_ATTEMPTS: usize = 5;
 /// The first wait in milliseconds. Each further one is twice as long.
 const FIRST_WAIT: u64 = 60_000;
 const MAX_WAIT: u64 = 3_600_000;
 /// Limit for tracked pairs of name and address. The pair whose wait ends first is evicted.
-const LIMIT: usize = 10_000;
+const MAX_TRACKED: usize = 10_000;
 /// Limit for the file, in bytes.
-const LARGEST: u64 = 16 << 20;
-const QUEUE: usize = 16;
+const MAX_FILE_SIZE: u64 = 16 << 20;
+const MAX_QUEUED: usize = 16;
 
 #[derive(Clone)]
-pub(super) struct Read {
+pub(super) struct UserFile {
     access: Access,
     /// Hashes of the password entries by name, to detect changed passwords.
-    proofs: HashMap<String, Vec<u8>>,
+    digests: HashMap<String, Vec<u8>>,
 }
 
 pub(super) struct DashboardUsers {
-    read: RwLock<Option<Read>>,
+    file: RwLock<Option<UserFile>>,
     roles: HashMap<String, Role>,
     failed_logins: Mutex<HashMap<(String, IpAddr), FailedLogins>>,
     hasher: RandomState,
@@ -52,7 +52,7 @@ impl DashboardUsers {
     #[cfg(test)]
     pub(super) fn none() -> Self {
         Self {
-            read: RwLock::default(),
+            file: RwLock::default(),
             roles: HashMap::new(),
             failed_logins: Mutex::default(),
             hasher: RandomState::new(),
@@ -62,38 +62,38 @@ impl DashboardUsers {
     pub(super) fn load(config: &config::Http) -> Result<Self, String> {
         let roles = config.roles.iter().filter_map(|(name, role)| Some((name.clone(), Role::parse(role)?)));
         let read = RwLock::new(Self::read(config)?);
-        Ok(Self { read, roles: roles.collect(), failed_logins: Mutex::default(), hasher: RandomState::new() })
+        Ok(Self { file: read, roles: roles.collect(), failed_logins: Mutex::default(), hasher: RandomState::new() })
     }
 
     /// Replaces the users. Returns those whose password has changed or who are gone.
-    pub(super) fn take(&self, read: Option<Read>) -> Vec<String> {
-        let former = std::mem::replace(&mut *self.read.write(), read.clone());
-        let proofs = read.map(|read| read.proofs).unwrap_or_default();
+    pub(super) fn replace(&self, read: Option<UserFile>) -> Vec<String> {
+        let former = std::mem::replace(&mut *self.file.write(), read.clone());
+        let proofs = read.map(|read| read.digests).unwrap_or_default();
         let is_other = |(name, proof): &(String, Vec<u8>)| proofs.get(name) != Some(proof);
-        former.into_iter().flat_map(|read| read.proofs).filter(is_other).map(|(name, _)| name).collect()
+        former.into_iter().flat_map(|read| read.digests).filter(is_other).map(|(name, _)| name).collect()
     }
 
     /// Reads `http.users_file`, which has the format of `auth.password_file`. Passwords are checked on a separate
     /// thread, because the clients' hashing threads may be busy when an operator needs to log in.
-    pub(super) fn read(config: &config::Http) -> Result<Option<Read>, String> {
+    pub(super) fn read(config: &config::Http) -> Result<Option<UserFile>, String> {
         let load = |file: &std::path::PathBuf| {
             let auth = config::Auth {
                 password_file: Some(file.clone()),
                 acl_file: None,
                 identities: false,
                 hash_threads: 1,
-                hash_queue: QUEUE,
+                hash_queue: MAX_QUEUED,
                 cache_size: 0,
                 ..Default::default()
             };
-            let proofs = proofs(file);
+            let proofs = read_digests(file);
             let access = Access::load(&auth).map_err(|error| match error {
                 AccessError::File { path, why, .. } => {
                     AccessError::File { key: "http.users_file", path, why }.to_string()
                 }
                 other => other.to_string(),
             })?;
-            Ok::<_, String>(Read { access, proofs })
+            Ok::<_, String>(UserFile { access, digests: proofs })
         };
         config.people_file.as_ref().map(load).transpose()
     }
@@ -106,14 +106,14 @@ impl DashboardUsers {
         from: IpAddr,
         now: u64,
         table: Option<&Asker>,
-    ) -> Result<(String, Role), Refusal> {
-        let read = self.read.read().clone();
-        let is_in_file = read.as_ref().is_some_and(|read| read.proofs.contains_key(name));
+    ) -> Result<(String, Role), ApiError> {
+        let read = self.file.read().clone();
+        let is_in_file = read.as_ref().is_some_and(|read| read.digests.contains_key(name));
         let table = table.filter(|table| table.has_logins() && !is_in_file);
         if table.is_none() && read.is_none() {
             let why = "no dashboard users are configured: set auth.identities = true and run `brokerctl admins add NAME \
                        --password`, or open a link of `brokerctl dashboard`";
-            return Err(Refusal::new(StatusCode::UNAUTHORIZED, "BAD_USERNAME_OR_PWD", why));
+            return Err(ApiError::new(StatusCode::UNAUTHORIZED, "BAD_USERNAME_OR_PWD", why));
         }
         let who = (name.to_owned(), from);
         if let Some(until) =
@@ -121,11 +121,11 @@ impl DashboardUsers {
         {
             let wait = (until - now).div_ceil(1000);
             let why = format!("too many wrong passwords from this address: wait {wait} s");
-            return Err(Refusal::new(StatusCode::UNAUTHORIZED, "LOGIN_LOCKED", why));
+            return Err(ApiError::new(StatusCode::UNAUTHORIZED, "LOGIN_LOCKED", why));
         }
         let found = match (table, read) {
-            (Some(table), _) => of_table(table, name, password).await,
-            (None, Some(Read { access, .. })) => self.of_file(&access, name, password).await,
+            (Some(table), _) => check_in_db(table, name, password).await,
+            (None, Some(UserFile { access, .. })) => self.check_in_file(&access, name, password).await,
             (None, None) => Ok(None),
         };
         match found {
@@ -135,17 +135,17 @@ impl DashboardUsers {
             }
             Err(Busy) => {
                 let why = "too many logins are in progress: try again";
-                Err(Refusal::new(StatusCode::SERVICE_UNAVAILABLE, "BUSY", why))
+                Err(ApiError::new(StatusCode::SERVICE_UNAVAILABLE, "BUSY", why))
             }
             Ok(None) => {
-                note(&mut self.failed_logins.lock(), who, self.hasher.hash_one(password), now);
+                record_failure(&mut self.failed_logins.lock(), who, self.hasher.hash_one(password), now);
                 let why = "wrong name or password";
-                Err(Refusal::new(StatusCode::UNAUTHORIZED, "BAD_USERNAME_OR_PWD", why))
+                Err(ApiError::new(StatusCode::UNAUTHORIZED, "BAD_USERNAME_OR_PWD", why))
             }
         }
     }
 
-    async fn of_file(&self, access: &Access, name: &str, password: &str) -> Result<Option<(String, Role)>, Busy> {
+    async fn check_in_file(&self, access: &Access, name: &str, password: &str) -> Result<Option<(String, Role)>, Busy> {
         let given = Credentials {
             username: Some(name.into()),
             password: Some(password.as_bytes().into()),
@@ -164,23 +164,23 @@ impl DashboardUsers {
 struct Busy;
 
 /// Logins that wait for their check, and the one being checked. A check takes 19 MiB and about 25 ms.
-static WAITING: Semaphore = Semaphore::const_new(QUEUE);
+static WAITING: Semaphore = Semaphore::const_new(MAX_QUEUED);
 static CHECKING: Semaphore = Semaphore::const_new(1);
 
 /// Administrators with a password, from `brokerctl admins`.
-async fn of_table(table: &Asker, name: &str, password: &str) -> Result<Option<(String, Role)>, Busy> {
+async fn check_in_db(table: &Asker, name: &str, password: &str) -> Result<Option<(String, Role)>, Busy> {
     let _place = WAITING.try_acquire().map_err(|_| Busy)?;
     let _turn = CHECKING.acquire().await.map_err(|_| Busy)?;
     let (found, password) = (table.login(name), password.to_owned());
     let hash = found.as_ref().map(|(login, _)| login.hash.clone());
-    let check = brokerd_base::blocking(move || fits_hash(password.as_bytes(), hash.as_deref()));
+    let check = brokerd_base::blocking(move || verify_password_hash(password.as_bytes(), hash.as_deref()));
     let is_right = check.await.unwrap_or(false); // a panic there is already in the log
-    Ok(found.filter(|_| is_right).map(|(login, role)| (format!("{name}{BETWEEN}{}", login.id), role)))
+    Ok(found.filter(|_| is_right).map(|(login, role)| (format!("{name}{SEPARATOR}{}", login.id), role)))
 }
 
 /// Ignores errors, because `Access::load` reports them.
-fn proofs(file: &std::path::Path) -> HashMap<String, Vec<u8>> {
-    let text = files::read_text(file, LARGEST, files::Others::ReadAndWrite).unwrap_or_default();
+fn read_digests(file: &std::path::Path) -> HashMap<String, Vec<u8>> {
+    let text = files::read_text(file, MAX_FILE_SIZE, files::Others::ReadAndWrite).unwrap_or_default();
     let proof = |(_, line): (usize, &str)| {
         let (name, hash) = line.split_once(':')?;
         Some((
@@ -191,12 +191,17 @@ fn proofs(file: &std::path::Path) -> HashMap<String, Vec<u8>> {
     files::lines(&text).filter_map(proof).collect()
 }
 
-fn note(failed_logins: &mut HashMap<(String, IpAddr), FailedLogins>, who: (String, IpAddr), password: u64, now: u64) {
-    if failed_logins.len() >= LIMIT && !failed_logins.contains_key(&who) {
+fn record_failure(
+    failed_logins: &mut HashMap<(String, IpAddr), FailedLogins>,
+    who: (String, IpAddr),
+    password: u64,
+    now: u64,
+) {
+    if failed_logins.len() >= MAX_TRACKED && !failed_logins.contains_key(&who) {
         failed_logins.retain(|_, failed_logins| now < failed_logins.until);
         let first =
             failed_logins.iter().min_by_key(|(_, failed_logins)| failed_logins.until).map(|(who, _)| who.clone());
-        if let Some(first) = first.filter(|_| failed_logins.len() >= LIMIT) {
+        if let Some(first) = first.filter(|_| failed_logins.len() >= MAX_TRACKED) {
             failed_logins.remove(&first);
         }
     }
@@ -204,7 +209,7 @@ fn note(failed_logins: &mut HashMap<(String, IpAddr), FailedLogins>, who: (Strin
     if !failed_logins.wrong.insert(password) {
         return;
     }
-    if let Some(more) = failed_logins.wrong.len().checked_sub(FREE) {
+    if let Some(more) = failed_logins.wrong.len().checked_sub(FREE_ATTEMPTS) {
         failed_logins.until = now + (FIRST_WAIT << more.min(6)).min(MAX_WAIT);
     }
 }
@@ -218,10 +223,10 @@ mod tests {
     fn five_wrong_passwords_lock_the_name() {
         let mut failed_logins = HashMap::new();
         let who = |name: &str| (name.to_owned(), IpAddr::from([10, 0, 0, 1]));
-        (0..9).for_each(|_| note(&mut failed_logins, who("ann"), 0, 1000));
+        (0..9).for_each(|_| record_failure(&mut failed_logins, who("ann"), 0, 1000));
         let waits: Vec<u64> = (0..13)
             .map(|password| {
-                note(&mut failed_logins, who("ann"), password, 1000);
+                record_failure(&mut failed_logins, who("ann"), password, 1000);
                 failed_logins[&who("ann")].until.saturating_sub(1000) / 1000
             })
             .collect();
@@ -230,11 +235,11 @@ mod tests {
     }
 
     #[test]
-    fn what_is_remembered_is_bounded() {
+    fn failed_login_table_is_bounded() {
         let mut failed_logins = HashMap::new();
-        for number in 0..LIMIT + 10 {
-            note(&mut failed_logins, (number.to_string(), IpAddr::from([10, 0, 0, 1])), 1, 1000);
+        for number in 0..MAX_TRACKED + 10 {
+            record_failure(&mut failed_logins, (number.to_string(), IpAddr::from([10, 0, 0, 1])), 1, 1000);
         }
-        assert!(failed_logins.len() <= LIMIT);
+        assert!(failed_logins.len() <= MAX_TRACKED);
     }
 }

@@ -80,9 +80,9 @@ impl File {
         let tag = format!("\"{}\"", URL_SAFE_NO_PAD.encode(&digest.as_ref()[..12]));
         let is_known = headers.get(IF_NONE_MATCH).is_some_and(|known| known.as_bytes() == tag.as_bytes());
         let mut answer = if is_known {
-            answer::of(StatusCode::NOT_MODIFIED, self.kind, "")
+            answer::with_bytes(StatusCode::NOT_MODIFIED, self.kind, "")
         } else {
-            answer::of(StatusCode::OK, self.kind, self.bytes)
+            answer::with_bytes(StatusCode::OK, self.kind, self.bytes)
         };
         let headers = answer.headers_mut();
         // The browser must check each time whether a file has changed. Otherwise it could use old files after an
@@ -107,7 +107,7 @@ mod tests {
 
     /// The policy would block the file, and the page would be incomplete.
     #[test]
-    fn every_file_that_a_file_names_is_there_and_none_is_elsewhere() {
+    fn referenced_files_exist_and_are_local() {
         for file in FILES.iter().filter(|file| file.kind != IMAGE) {
             let others = text(file).replace("http://www.w3.org/2000/svg", ""); // an XML namespace
             assert!(!others.contains("http://") && !others.contains("https://"), "{} names another host", file.path);
@@ -119,7 +119,7 @@ mod tests {
     }
 
     #[test]
-    fn no_otherscan_become_markup() {
+    fn files_use_no_html_injection_sinks() {
         for file in FILES {
             for door in
                 ["innerHTML", "outerHTML", "insertAdjacentHTML", "document.write", "eval(", " style=", "onclick="]

@@ -11,10 +11,10 @@ use hyper::header::{AUTHORIZATION, CONTENT_TYPE, COOKIE, HOST, HeaderMap, Header
 use hyper::{Method, StatusCode};
 use parking_lot::RwLock;
 
-use super::answer::Refusal;
+use super::answer::ApiError;
 use super::dashboard_users::DashboardUsers;
 use super::keys::Keys;
-use super::token::{BETWEEN, BadToken, Bearer, Tokens};
+use super::token::{BadToken, Claims, SEPARATOR, Tokens};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum AuthMethod {
@@ -44,12 +44,12 @@ pub(super) struct Gate {
     pub(super) asker: OnceLock<Asker>,
 }
 
-const fn by_key(name: String, role: Role) -> Caller {
+const fn key_caller(name: String, role: Role) -> Caller {
     Caller { name, login: String::new(), role, auth_method: AuthMethod::Key, since: 0 }
 }
 
-fn unauthorized(code: &'static str, message: &str) -> Refusal {
-    Refusal::new(StatusCode::UNAUTHORIZED, code, message)
+fn unauthorized(code: &'static str, message: &str) -> ApiError {
+    ApiError::new(StatusCode::UNAUTHORIZED, code, message)
 }
 
 impl Gate {
@@ -65,26 +65,26 @@ impl Gate {
     }
 
     /// The caller of a request. `None` without credentials.
-    pub(super) fn caller(&self, method: &Method, headers: &HeaderMap, now: u64) -> Result<Option<Caller>, Refusal> {
+    pub(super) fn caller(&self, method: &Method, headers: &HeaderMap, now: u64) -> Result<Option<Caller>, ApiError> {
         if let Some(given) = headers.get(AUTHORIZATION) {
-            return self.authorized(given.to_str().unwrap_or_default(), now).map(Some);
+            return self.check_auth_header(given.to_str().unwrap_or_default(), now).map(Some);
         }
-        let Some(token) = cookie(headers, &self.tokens.cookie()) else { return Ok(None) };
+        let Some(token) = cookie(headers, &self.tokens.cookie_name()) else { return Ok(None) };
         self.check_host(headers)?;
         if !matches!(*method, Method::GET | Method::HEAD) {
             check_origin(headers)?;
         }
-        self.bearer(token, AuthMethod::Cookie, now).map(Some)
+        self.check_token(token, AuthMethod::Cookie, now).map(Some)
     }
 
-    fn authorized(&self, given: &str, now: u64) -> Result<Caller, Refusal> {
+    fn check_auth_header(&self, given: &str, now: u64) -> Result<Caller, ApiError> {
         let (scheme, proof) = given.split_once(' ').unwrap_or((given, ""));
         if scheme.eq_ignore_ascii_case("bearer") {
             // brokerctl sends its token like this.
-            if let Some(caller) = self.of_table(proof.trim()) {
+            if let Some(caller) = self.admin_by_token(proof.trim()) {
                 return Ok(caller);
             }
-            return self.bearer(proof.trim(), AuthMethod::Token, now);
+            return self.check_token(proof.trim(), AuthMethod::Token, now);
         }
         if !scheme.eq_ignore_ascii_case("basic") {
             let why = "the header `Authorization` must be `Basic` with an API key and its secret, or `Bearer` with a \
@@ -94,34 +94,34 @@ impl Gate {
         let pair = STANDARD.decode(proof.trim()).ok().and_then(|pair| String::from_utf8(pair).ok());
         let found = pair.as_deref().and_then(|pair| pair.split_once(':')).and_then(|(key, secret)| {
             let role = self.keys.read().role(key, secret)?;
-            Some(by_key(key.to_owned(), role))
+            Some(key_caller(key.to_owned(), role))
         });
-        let found = found.or_else(|| self.of_table(pair.as_deref()?));
+        let found = found.or_else(|| self.admin_by_token(pair.as_deref()?));
         let why = "wrong API key or secret: create one with `brokerctl admins add`, or add a line to \
                    http.api_key_file. Dashboard users log in with POST /api/v5/login, which gives them a token";
         found.ok_or_else(|| unauthorized("BAD_API_KEY_OR_SECRET", why))
     }
 
     /// The owner of a token from `brokerctl admins`.
-    fn of_table(&self, token: &str) -> Option<Caller> {
+    fn admin_by_token(&self, token: &str) -> Option<Caller> {
         let (name, role) = self.asker.get()?.role_of(token)?;
-        Some(by_key(name, role))
+        Some(key_caller(name, role))
     }
 
-    fn bearer(&self, token: &str, auth_method: AuthMethod, now: u64) -> Result<Caller, Refusal> {
-        let read = self.tokens.read(token, now);
-        match read.and_then(|bearer| Ok((self.present_role(&bearer).ok_or(BadToken::Old)?, bearer))) {
-            Ok((role, Bearer { name, login, since, .. })) => Ok(Caller { name, login, role, auth_method, since }),
+    fn check_token(&self, token: &str, auth_method: AuthMethod, now: u64) -> Result<Caller, ApiError> {
+        let read = self.tokens.verify(token, now);
+        match read.and_then(|bearer| Ok((self.current_role(&bearer).ok_or(BadToken::Expired)?, bearer))) {
+            Ok((role, Claims { name, login, since, .. })) => Ok(Caller { name, login, role, auth_method, since }),
             Err(BadToken::Forged) => {
                 Err(unauthorized("BAD_TOKEN", "the token is not valid in this cluster: log in again"))
             }
-            Err(BadToken::Old) => Err(unauthorized("TOKEN_TIME_OUT", "the token has expired: log in again")),
+            Err(BadToken::Expired) => Err(unauthorized("TOKEN_TIME_OUT", "the token has expired: log in again")),
         }
     }
 
     /// The role of a login. `None` if its password in the user database has changed or is gone.
-    fn present_role(&self, bearer: &Bearer) -> Option<Role> {
-        let mut parts = bearer.login.split(BETWEEN).skip(1);
+    fn current_role(&self, bearer: &Claims) -> Option<Role> {
+        let mut parts = bearer.login.split(SEPARATOR).skip(1);
         let (Some(id), Some(_number)) = (parts.next(), parts.next()) else { return Some(bearer.role) };
         let (login, role) = self.asker.get()?.login(&bearer.name)?;
         (login.id == id).then_some(role)
@@ -129,7 +129,7 @@ impl Gate {
 
     /// Prevents DNS rebinding. A foreign page could otherwise point its own name at this machine, and have the same
     /// origin as the dashboard.
-    pub(super) fn check_host(&self, headers: &HeaderMap) -> Result<(), Refusal> {
+    pub(super) fn check_host(&self, headers: &HeaderMap) -> Result<(), ApiError> {
         let host = text(headers, &HOST).unwrap_or_default();
         let name = without_port(host).to_ascii_lowercase();
         let is_address = name.trim_matches(['[', ']']).parse::<std::net::IpAddr>().is_ok();
@@ -137,22 +137,22 @@ impl Gate {
             return Ok(());
         }
         let why = "open the dashboard by an address, by localhost, or by a name in http.hosts";
-        Err(Refusal::new(StatusCode::FORBIDDEN, "UNKNOWN_HOST", why))
+        Err(ApiError::new(StatusCode::FORBIDDEN, "UNKNOWN_HOST", why))
     }
 }
 
 /// Prevents request forgery. Changes authenticated by a cookie must come from the dashboard, as JSON.
-fn check_origin(headers: &HeaderMap) -> Result<(), Refusal> {
+fn check_origin(headers: &HeaderMap) -> Result<(), ApiError> {
     let is_json = text(headers, &CONTENT_TYPE).is_none_or(|kind| kind.starts_with("application/json"));
-    if is_json && is_from_here(headers) {
+    if is_json && is_same_origin(headers) {
         return Ok(());
     }
     let why = "only the dashboard itself can make changes with a cookie: use a key or a token in scripts";
-    Err(Refusal::new(StatusCode::FORBIDDEN, "FOREIGN_ORIGIN", why))
+    Err(ApiError::new(StatusCode::FORBIDDEN, "FOREIGN_ORIGIN", why))
 }
 
 /// Whether the browser reports that one of our pages made the request.
-pub(super) fn is_from_here(headers: &HeaderMap) -> bool {
+pub(super) fn is_same_origin(headers: &HeaderMap) -> bool {
     if let Some(site) = text(headers, &HeaderName::from_static("sec-fetch-site")) {
         return site == "same-origin";
     }
@@ -196,7 +196,7 @@ mod tests {
     }
 
     #[test]
-    fn the_page_is_served_under_names_that_nobody_else_can_give() {
+    fn foreign_host_names_are_refused() {
         let gate = gate();
         for host in ["127.0.0.1:18083", "localhost", "LOCALHOST:1", "[::1]:18083", "10.0.0.1", "Broker.example.org:443"]
         {
@@ -209,9 +209,9 @@ mod tests {
     }
 
     #[test]
-    fn a_cookie_reads_from_anywhere_and_changes_only_from_the_page() {
+    fn cookie_writes_require_same_origin() {
         let gate = gate();
-        let cookie = format!("a=b; {}={}", gate.tokens.cookie(), gate.tokens.issue("ann", Role::Viewer, NOW));
+        let cookie = format!("a=b; {}={}", gate.tokens.cookie_name(), gate.tokens.issue("ann", Role::Viewer, NOW));
         let ask = |method: Method, more: &[(&'static str, &str)]| {
             let mut all = vec![("host", "127.0.0.1:1"), ("cookie", cookie.as_str())];
             all.extend_from_slice(more);
@@ -233,7 +233,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_login_is_told_what_one_is() {
+    fn bad_credentials_get_specific_codes() {
         let gate = gate();
         let ask = |value: &str| gate.caller(&Method::GET, &headers(&[("authorization", value)]), NOW).unwrap_err().code;
         assert_eq!(ask("Digest x"), "AUTHORIZATION_HEADER_ERROR");

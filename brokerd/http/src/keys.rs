@@ -9,7 +9,7 @@ use ring::hmac;
 use ring::rand::SystemRandom;
 
 /// Limit for the file in bytes, enough for about ten thousand keys.
-const LARGEST: u64 = 1 << 20;
+const MAX_FILE_SIZE: u64 = 1 << 20;
 
 pub(super) struct Keys {
     /// Random for each process, so that hashes in memory are useless elsewhere.
@@ -20,7 +20,7 @@ pub(super) struct Keys {
 impl Keys {
     pub(super) fn load(path: Option<&Path>) -> Result<Self, String> {
         let Some(path) = path else { return Self::parse("") };
-        let text = files::read_text(path, LARGEST, files::Others::Nothing);
+        let text = files::read_text(path, MAX_FILE_SIZE, files::Others::Nothing);
         text.and_then(|text| Self::parse(&text)).map_err(|why| {
             format!("`http.api_key_file` = `{}`: {why}", brokerd_config::printable(&path.to_string_lossy()))
         })
@@ -68,7 +68,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_key_opens_by_its_own_secret_alone() {
+    fn key_requires_its_own_secret() {
         let keys = Keys::parse("# of scripts\n\nci:s3cret\n grafana : t0p : viewer \n").unwrap();
         assert_eq!(keys.role("ci", "s3cret"), Some(Role::Administrator));
         assert_eq!(keys.role("grafana", "t0p"), Some(Role::Viewer));
@@ -80,7 +80,7 @@ mod tests {
     }
 
     #[test]
-    fn a_wrong_line_is_named_and_not_shown() {
+    fn errors_give_line_number_but_no_secret() {
         for (line, wanted) in [
             ("hunter2", "expected KEY:SECRET"),
             (":hunter2", "expected KEY"),

@@ -4,6 +4,7 @@
 
 mod answer;
 mod api;
+mod audit;
 mod call;
 mod dashboard_users;
 mod files;
@@ -16,12 +17,11 @@ mod listings;
 mod live;
 mod logins;
 mod node;
-mod record;
 mod routes;
 mod serve;
+mod test_client;
 mod token;
-mod tryout;
-mod watch;
+mod traces;
 
 use std::collections::HashMap;
 use std::io;
@@ -29,7 +29,7 @@ use std::net::{SocketAddr, TcpListener};
 use std::path::PathBuf;
 use std::sync::{Arc, OnceLock, Weak};
 
-use brokerd_admin::grpc::{Asker, Dashboard, Take};
+use brokerd_admin::grpc::{ApplyFn, Asker, Dashboard};
 use brokerd_admin::health::Subject;
 use brokerd_base::datadir::Entry;
 use brokerd_base::sockets::{self, Sockets};
@@ -52,17 +52,17 @@ use tokio::sync::Semaphore;
 use tokio_util::sync::CancellationToken;
 
 /// The served node. Until it is set, the answer is `the node is starting`.
-struct Stage {
+struct NodeCell {
     node: OnceLock<Arc<Node>>,
 }
 
 /// The API and the dashboard. Dropping it closes them.
 pub struct Http {
     bound: Listen,
-    stage: Arc<Stage>,
+    cell: Arc<NodeCell>,
     gate: Mutex<Option<Gate>>,
     has_identities: bool,
-    tryout: tryout::Tryout,
+    tryout: test_client::TestListener,
     directory: PathBuf,
     runtime: Handle,
     tls: Option<Arc<Service>>,
@@ -106,7 +106,7 @@ impl Http {
     #[doc(hidden)]
     pub fn open(Bound { gate, tls, listeners, bound }: Bound, all: &config::Config) -> Result<Self, String> {
         let unavailable = |error| unavailable(bound, &error);
-        let (stage, stop) = (Arc::new(Stage { node: OnceLock::new() }), CancellationToken::new());
+        let (stage, stop) = (Arc::new(NodeCell { node: OnceLock::new() }), CancellationToken::new());
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().map_err(unavailable)?;
         let (handle, directory) = (runtime.handle().clone(), Entry::History.path(&all.node.data_dir));
         let serving = run(runtime, listeners, tls.clone(), stage.clone(), stop.clone());
@@ -114,10 +114,10 @@ impl Http {
         let has_identities = all.auth.identities;
         Ok(Self {
             bound,
-            stage,
+            cell: stage,
             gate: Mutex::new(Some(gate)),
             has_identities,
-            tryout: tryout::Tryout::new(all),
+            tryout: test_client::TestListener::new(all),
             directory,
             runtime: handle,
             tls,
@@ -151,23 +151,23 @@ impl Http {
     ///
     /// # Errors
     /// If they are invalid. Nothing has changed then.
-    pub fn reread(&self) -> Result<Take, String> {
-        reread(self.stage.node.get().cloned())
+    pub fn reread(&self) -> Result<ApplyFn, String> {
+        reread(self.cell.node.get().cloned())
     }
 
     #[doc(hidden)]
     pub fn reload(&self) -> Result<(), String> {
-        reload(self.stage.node.get().cloned())
+        reload(self.cell.node.get().cloned())
     }
 
     #[doc(hidden)]
     pub fn reload_keys(&self) -> Result<(), String> {
-        self.stage.node.get().map_or(Ok(()), |node| read_keys(node.clone()).map(|take| take()))
+        self.cell.node.get().map_or(Ok(()), |node| read_keys(node.clone()).map(|take| take()))
     }
 
     #[must_use]
     pub fn reloadable(&self) -> Reloadable {
-        Reloadable { stage: self.stage.clone(), tryout: self.tryout.clone() }
+        Reloadable { cell: self.cell.clone(), tryout: self.tryout.clone() }
     }
 
     /// Starts to serve the node.
@@ -187,22 +187,25 @@ impl Http {
                 live,
                 history,
                 listings: Listings::default(),
-                watchers: Arc::new(Semaphore::new(watch::WATCHERS)),
+                trace_permits: Arc::new(Semaphore::new(traces::MAX_TRACES)),
                 tryout: self.tryout.clone(),
             });
-            node.asker.shows(Arc::new(Shown { at: opened_by(self.address()), node: Arc::downgrade(&node) }));
-            self.runtime.spawn(brokerd_base::boxed(logins::keep_telling(node.clone(), self.stop.clone())));
+            node.asker.shows(Arc::new(DashboardHandle {
+                address: browser_address(self.address()),
+                node: Arc::downgrade(&node),
+            }));
+            self.runtime.spawn(brokerd_base::boxed(logins::run_sync(node.clone(), self.stop.clone())));
             let directory = self.directory.clone();
-            self.runtime.spawn(brokerd_base::boxed(history::remember(node.clone(), directory, self.stop.clone())));
-            let _ = self.stage.node.set(node);
+            self.runtime.spawn(brokerd_base::boxed(history::run_recorder(node.clone(), directory, self.stop.clone())));
+            let _ = self.cell.node.set(node);
         }
     }
 }
 
 /// The parts of the API that follow a reload of the configuration.
 pub struct Reloadable {
-    stage: Arc<Stage>,
-    tryout: tryout::Tryout,
+    cell: Arc<NodeCell>,
+    tryout: test_client::TestListener,
 }
 
 impl Reloadable {
@@ -210,8 +213,8 @@ impl Reloadable {
     ///
     /// # Errors
     /// If keys or users are invalid. Nothing has changed then.
-    pub fn prepare(&self, config: &config::Config) -> Result<Take, String> {
-        let (take, tryout, config) = (reread(self.stage.node.get().cloned())?, self.tryout.clone(), config.clone());
+    pub fn prepare(&self, config: &config::Config) -> Result<ApplyFn, String> {
+        let (take, tryout, config) = (reread(self.cell.node.get().cloned())?, self.tryout.clone(), config.clone());
         Ok(Box::new(move || {
             take();
             tryout.reconfigure(&config);
@@ -226,32 +229,32 @@ impl Drop for Http {
 }
 
 /// The dashboard's answers to requests from nodes. Weak, because the node holds this object indirectly.
-struct Shown {
-    at: SocketAddr,
+struct DashboardHandle {
+    address: SocketAddr,
     node: Weak<Node>,
 }
 
-impl Dashboard for Shown {
+impl Dashboard for DashboardHandle {
     fn link(&self) -> Option<String> {
         let node = self.node.upgrade()?;
         let scheme = if node.gate.config.tls.is_some() { "https" } else { "http" };
-        Some(format!("{scheme}://{}/#/link/{}", self.at, node.links.make(wall_millis())?))
+        Some(format!("{scheme}://{}/#/link/{}", self.address, node.links.create(wall_millis())?))
     }
     fn history(&self, question: &HistoryQuestion) -> proto::admin::History {
-        self.node.upgrade().map(|node| node.history.tell(question)).unwrap_or_default()
+        self.node.upgrade().map(|node| node.history.query(question)).unwrap_or_default()
     }
-    fn reread(&self) -> Result<Take, String> {
+    fn reread(&self) -> Result<ApplyFn, String> {
         reread(self.node.upgrade())
     }
     fn reload(&self) -> Result<(), String> {
         reload(self.node.upgrade())
     }
     fn logins_ended(&self, ended: &HashMap<String, u64>) -> HashMap<String, u64> {
-        self.node.upgrade().map(|node| node.gate.tokens.join(ended, wall_millis())).unwrap_or_default()
+        self.node.upgrade().map(|node| node.gate.tokens.merge(ended, wall_millis())).unwrap_or_default()
     }
 }
 
-fn reread(node: Option<Arc<Node>>) -> Result<Take, String> {
+fn reread(node: Option<Arc<Node>>) -> Result<ApplyFn, String> {
     let Some(node) = node else { return Ok(Box::new(|| {})) };
     let takes = [read_keys(node.clone())?, read_users(node)?];
     Ok(Box::new(move || takes.into_iter().for_each(|take| take())))
@@ -264,27 +267,27 @@ fn reload(node: Option<Arc<Node>>) -> Result<(), String> {
     keys.and(users)
 }
 
-fn read_keys(node: Arc<Node>) -> Result<Take, String> {
+fn read_keys(node: Arc<Node>) -> Result<ApplyFn, String> {
     let keys = Keys::load(node.gate.config.api_key_file.as_deref())?;
     Ok(Box::new(move || *node.gate.keys.write() = keys))
 }
 
-fn read_users(node: Arc<Node>) -> Result<Take, String> {
+fn read_users(node: Arc<Node>) -> Result<ApplyFn, String> {
     let dashboard_users = DashboardUsers::read(&node.gate.config)?;
     Ok(Box::new(move || {
         let now = wall_millis();
         let others: Vec<_> =
-            node.gate.dashboard_users.take(dashboard_users).into_iter().map(|name| (name, now)).collect();
+            node.gate.dashboard_users.replace(dashboard_users).into_iter().map(|name| (name, now)).collect();
         if !others.is_empty() {
             // Revoke the logins here at once, and on other nodes in the background.
-            others.iter().for_each(|(name, until)| node.gate.tokens.end(name, *until));
+            others.iter().for_each(|(name, until)| node.gate.tokens.revoke(name, *until));
             let runtime = node.runtime.clone();
-            runtime.spawn(brokerd_base::boxed(async move { logins::end(&node, &others).await }));
+            runtime.spawn(brokerd_base::boxed(async move { logins::revoke(&node, &others).await }));
         }
     }))
 }
 
-fn opened_by(mut address: SocketAddr) -> SocketAddr {
+fn browser_address(mut address: SocketAddr) -> SocketAddr {
     if address.ip().is_unspecified() {
         address.set_ip(std::net::Ipv4Addr::LOCALHOST.into());
     }
@@ -299,7 +302,7 @@ fn run(
     runtime: Runtime,
     listeners: Vec<TcpListener>,
     tls: Option<Arc<Service>>,
-    stage: Arc<Stage>,
+    stage: Arc<NodeCell>,
     stop: CancellationToken,
 ) -> impl FnOnce() {
     move || {

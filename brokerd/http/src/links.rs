@@ -7,36 +7,36 @@ use parking_lot::Mutex;
 use ring::digest::{SHA256, digest};
 use ring::rand::{SecureRandom, SystemRandom};
 
-const LIFE: u64 = 60_000;
+const TTL_MS: u64 = 60_000;
 /// Limit for unused links. The oldest one is removed.
-const LIMIT: usize = 16;
+const MAX_LINKS: usize = 16;
 
 /// Hashes and expiry times of unused links.
 #[derive(Default)]
 pub(super) struct Links(Mutex<Vec<(Vec<u8>, u64)>>);
 
-fn proof(secret: &str) -> Vec<u8> {
+fn hash_secret(secret: &str) -> Vec<u8> {
     digest(&SHA256, secret.as_bytes()).as_ref().to_vec()
 }
 
 impl Links {
     /// Creates a secret. `None` if the system has no random numbers.
-    pub(super) fn make(&self, now: u64) -> Option<String> {
+    pub(super) fn create(&self, now: u64) -> Option<String> {
         let mut bytes = [0; 32];
         SystemRandom::new().fill(&mut bytes).ok()?;
         let secret = URL_SAFE_NO_PAD.encode(bytes);
         let mut open = self.0.lock();
         open.retain(|(_, until)| now < *until);
-        if open.len() == LIMIT {
+        if open.len() == MAX_LINKS {
             open.remove(0);
         }
-        open.push((proof(&secret), now + LIFE));
+        open.push((hash_secret(&secret), now + TTL_MS));
         Some(secret)
     }
 
     /// Uses a link. Returns whether it was valid.
-    pub(super) fn open(&self, secret: &str, now: u64) -> bool {
-        let (proof, mut open) = (proof(secret), self.0.lock());
+    pub(super) fn redeem(&self, secret: &str, now: u64) -> bool {
+        let (proof, mut open) = (hash_secret(secret), self.0.lock());
         let found = open.iter().position(|(known, until)| *known == proof && now < *until);
         found.map(|at| open.remove(at)).is_some()
     }
@@ -48,15 +48,15 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_link_opens_once_and_within_a_minute() {
+    fn link_works_once_within_a_minute() {
         let links = Links::default();
-        let [first, second] = [links.make(0).unwrap(), links.make(0).unwrap()];
-        assert!(!links.open("", 1) && !links.open(&first[1..], 1));
-        assert!(links.open(&first, LIFE - 1) && !links.open(&first, LIFE - 1));
-        assert!(!links.open(&second, LIFE));
-        for _ in 0..2 * LIMIT {
-            links.make(0).unwrap();
+        let [first, second] = [links.create(0).unwrap(), links.create(0).unwrap()];
+        assert!(!links.redeem("", 1) && !links.redeem(&first[1..], 1));
+        assert!(links.redeem(&first, TTL_MS - 1) && !links.redeem(&first, TTL_MS - 1));
+        assert!(!links.redeem(&second, TTL_MS));
+        for _ in 0..2 * MAX_LINKS {
+            links.create(0).unwrap();
         }
-        assert_eq!(links.0.lock().len(), LIMIT);
+        assert_eq!(links.0.lock().len(), MAX_LINKS);
     }
 }

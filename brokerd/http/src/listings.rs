@@ -8,22 +8,22 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
-use super::answer::Refusal;
+use super::answer::ApiError;
 use super::call::Call;
 use super::list::Page;
 
 /// Limit for all lists. Beyond it, the least recently read list is evicted, and its next page starts a new list.
-const BYTES: usize = 64 << 20;
+const MAX_BYTES: usize = 64 << 20;
 /// A list is dropped after this time without a reader.
 const TIMEOUT: Duration = Duration::from_secs(60);
 
 #[derive(Debug, Default, PartialEq, Eq)]
-pub(super) struct Texts {
+pub(super) struct StringArena {
     text: String,
     ends: Vec<usize>,
 }
 
-impl Texts {
+impl StringArena {
     pub(super) fn push(&mut self, text: &str) {
         self.text.push_str(text);
         self.ends.push(self.text.len());
@@ -53,51 +53,51 @@ impl Texts {
     }
 }
 
-pub(super) struct Asked {
+pub(super) struct PageRequest {
     pub(super) page: Page,
     /// Identifies the list: caller, name, and all parameters except the page number.
-    whose: String,
+    list_key: String,
 }
 
-impl Asked {
-    pub(super) fn of(list: &str, call: &Call) -> Result<Self, Refusal> {
+impl PageRequest {
+    pub(super) fn parse(list: &str, call: &Call) -> Result<Self, ApiError> {
         let caller = call.caller.as_ref().map_or("", |caller| &caller.name);
         let query: Vec<_> = call.query.iter().filter(|(name, _)| !matches!(&**name, "page" | "_page")).collect();
         let whose = format!("{list}\0{caller}\0{}\0{:?}\0{query:?}", call.from, call.parts);
-        Ok(Self { page: Page::of(call)?, whose })
+        Ok(Self { page: Page::parse(call)?, list_key: whose })
     }
 }
 
 /// The rows of a page in its list, from `start` to before `end`.
 #[derive(Clone, Debug)]
-pub(super) struct Place {
+pub(super) struct PageRange {
     listing: u64,
-    pub(super) rows: Arc<Texts>,
+    pub(super) rows: Arc<StringArena>,
     pub(super) start: usize,
     pub(super) end: usize,
     /// Whether the list has only its first rows so far.
-    pub(super) is_part: bool,
+    pub(super) is_partial: bool,
 }
 
 #[derive(Debug)]
 struct Listing {
     number: u64,
-    whose: String,
-    rows: Arc<Texts>,
-    is_part: bool,
+    list_key: String,
+    rows: Arc<StringArena>,
+    is_partial: bool,
     /// The known starts of pages. They can shift, because later rows replace those that are gone.
     starts: BTreeMap<u64, usize>,
-    used: Instant,
+    last_used: Instant,
 }
 
 impl Listing {
-    fn place(&mut self, page: Page) -> Place {
-        self.used = Instant::now();
+    fn locate(&mut self, page: Page) -> PageRange {
+        self.last_used = Instant::now();
         let counted = usize::try_from(page.skip()).unwrap_or(usize::MAX);
         let start = (*self.starts.entry(page.number()).or_insert(counted)).min(self.rows.len());
         let next = self.starts.range(page.number() + 1..).next().map(|(_, start)| *start);
         let end = next.unwrap_or(usize::MAX).clamp(start, self.rows.len());
-        Place { listing: self.number, rows: self.rows.clone(), start, end, is_part: self.is_part }
+        PageRange { listing: self.number, rows: self.rows.clone(), start, end, is_partial: self.is_partial }
     }
 }
 
@@ -107,22 +107,22 @@ pub(super) struct Listings(Arc<Mutex<(u64, Vec<Listing>)>>);
 
 impl Listings {
     /// The position of a page in the caller's current list. `None` for the first page, which starts a new list.
-    pub(super) fn find(&self, asked: &Asked) -> Option<Place> {
+    pub(super) fn find(&self, asked: &PageRequest) -> Option<PageRange> {
         if asked.page.number() == 1 {
             return None;
         }
         let all = &mut self.0.lock().1;
-        all.iter_mut().find(|listing| listing.whose == asked.whose).map(|listing| listing.place(asked.page))
+        all.iter_mut().find(|listing| listing.list_key == asked.list_key).map(|listing| listing.locate(asked.page))
     }
 
     /// Starts a list and returns the position of the page.
-    pub(super) fn begin(&self, asked: &Asked, rows: Texts, is_part: bool) -> Place {
+    pub(super) fn begin(&self, asked: &PageRequest, rows: StringArena, is_part: bool) -> PageRange {
         self.add(asked, rows, is_part, BTreeMap::new())
     }
 
     /// Completes a list with all its sorted rows, once its second page is requested. That page starts after the last
     /// row of the first one.
-    pub(super) fn complete(&self, asked: &Asked, part: &Place, rows: Texts) -> Place {
+    pub(super) fn complete(&self, asked: &PageRequest, part: &PageRange, rows: StringArena) -> PageRange {
         let mut first = None;
         self.0.lock().1.retain(|listing| {
             if listing.number == part.listing {
@@ -134,44 +134,44 @@ impl Listings {
         self.add(asked, rows, false, second.into_iter().collect())
     }
 
-    fn add(&self, asked: &Asked, rows: Texts, is_part: bool, starts: BTreeMap<u64, usize>) -> Place {
+    fn add(&self, asked: &PageRequest, rows: StringArena, is_part: bool, starts: BTreeMap<u64, usize>) -> PageRange {
         let (last, all) = &mut *self.0.lock();
         *last += 1;
-        all.retain(|listing| listing.whose != asked.whose); // the reader starts again
-        let (number, whose, rows, used) = (*last, asked.whose.clone(), Arc::new(rows), Instant::now());
-        let mut listing = Listing { number, whose, rows, is_part, starts, used };
-        let place = listing.place(asked.page);
+        all.retain(|listing| listing.list_key != asked.list_key); // the reader starts again
+        let (number, whose, rows, used) = (*last, asked.list_key.clone(), Arc::new(rows), Instant::now());
+        let mut listing = Listing { number, list_key: whose, rows, is_partial: is_part, starts, last_used: used };
+        let place = listing.locate(asked.page);
         let (count, bytes) = (place.rows.len() as u64, place.rows.bytes());
-        if count <= asked.page.limit() && !is_part || bytes > BYTES {
+        if count <= asked.page.limit() && !is_part || bytes > MAX_BYTES {
             return place; // there is no further page, or no room for the list
         }
-        let mut left = BYTES - bytes;
-        all.sort_unstable_by_key(|listing| std::cmp::Reverse((listing.used, listing.number)));
+        let mut left = MAX_BYTES - bytes;
+        all.sort_unstable_by_key(|listing| std::cmp::Reverse((listing.last_used, listing.number)));
         all.retain(|listing| {
             let fits = listing.rows.bytes() <= left;
             left = if fits { left - listing.rows.bytes() } else { 0 };
             fits
         });
         if all.is_empty() {
-            tokio::spawn(brokerd_base::boxed(self.clone().forget()));
+            tokio::spawn(brokerd_base::boxed(self.clone().evict_idle()));
         }
         all.push(listing);
         place
     }
 
     /// Records that a page ends before the row `end`.
-    pub(super) fn note_read(&self, place: &Place, page: Page, end: usize) {
+    pub(super) fn record_read(&self, place: &PageRange, page: Page, end: usize) {
         let all = &mut self.0.lock().1;
         if let Some(listing) = all.iter_mut().find(|listing| listing.number == place.listing) {
             listing.starts.entry(page.number() + 1).or_insert(end);
         }
     }
 
-    async fn forget(self) {
+    async fn evict_idle(self) {
         loop {
             tokio::time::sleep(TIMEOUT / 4).await;
             let all = &mut self.0.lock().1;
-            all.retain(|listing| listing.used.elapsed() < TIMEOUT);
+            all.retain(|listing| listing.last_used.elapsed() < TIMEOUT);
             if all.is_empty() {
                 return;
             }
@@ -188,36 +188,36 @@ mod tests {
     use hyper::HeaderMap;
 
     use super::*;
-    use crate::call::query;
+    use crate::call::parse_query;
 
-    fn asked(text: &str) -> Asked {
+    fn request(text: &str) -> PageRequest {
         let call = Call {
             parts: Vec::new(),
-            query: query(Some(text)).unwrap(),
+            query: parse_query(Some(text)).unwrap(),
             headers: HeaderMap::new(),
             body: Bytes::new(),
             caller: None,
             from: IpAddr::from([127, 0, 0, 1]),
         };
-        Asked::of("numbers", &call).unwrap()
+        PageRequest::parse("numbers", &call).unwrap()
     }
 
-    fn numbers(count: usize) -> Texts {
-        let mut texts = Texts::default();
+    fn numbers(count: usize) -> StringArena {
+        let mut texts = StringArena::default();
         (0..count).for_each(|number| texts.push(&number.to_string()));
         texts
     }
 
     /// Reads a page, without the rows in `gone`.
     fn read(listings: &Listings, number: u64, gone: &[&str]) -> Vec<String> {
-        let asked = asked(&format!("limit=3&page={number}"));
+        let asked = request(&format!("limit=3&page={number}"));
         let place = listings.find(&asked).unwrap_or_else(|| listings.begin(&asked, numbers(10), false));
         let (mut rows, mut at) = (Vec::new(), place.start);
         while at < place.end && rows.len() < 3 {
             rows.extend(Some(place.rows.get(at)).filter(|row| !gone.contains(row)).map(str::to_owned));
             at += 1;
         }
-        listings.note_read(&place, asked.page, at);
+        listings.record_read(&place, asked.page, at);
         rows
     }
 
@@ -239,17 +239,17 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_long_list_gets_its_rows_with_the_second_page() {
+    async fn second_page_completes_long_list() {
         let listings = Listings::default();
-        let part = listings.begin(&asked("limit=3"), numbers(4), true);
-        listings.note_read(&part, asked("limit=3").page, 3); // 0, 1, 2
-        let mut all = Texts::default();
+        let part = listings.begin(&request("limit=3"), numbers(4), true);
+        listings.record_read(&part, request("limit=3").page, 3); // 0, 1, 2
+        let mut all = StringArena::default();
         ["00", "1", "10", "2", "3", "4", "5"].iter().for_each(|row| all.push(row));
-        let second = asked("limit=3&page=2");
-        let found = listings.find(&second).filter(|place| place.is_part).unwrap();
+        let second = request("limit=3&page=2");
+        let found = listings.find(&second).filter(|place| place.is_partial).unwrap();
         let place = listings.complete(&second, &found, all);
         assert_eq!((place.start, place.end, place.rows.get(place.start)), (4, 7, "3"));
-        assert!(!listings.find(&second).unwrap().is_part);
+        assert!(!listings.find(&second).unwrap().is_partial);
     }
 
     #[tokio::test]
@@ -262,12 +262,12 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn lists_have_a_bound_and_the_oldest_goes_first() {
+    async fn oldest_list_is_evicted_first() {
         let listings = Listings::default();
         for caller in 0..3 {
-            let asked = asked(&format!("limit=1&like={caller}"));
-            let mut large = Texts::default();
-            (0..2).for_each(|_| large.push(&"x".repeat(BYTES / 5)));
+            let asked = request(&format!("limit=1&like={caller}"));
+            let mut large = StringArena::default();
+            (0..2).for_each(|_| large.push(&"x".repeat(MAX_BYTES / 5)));
             listings.begin(&asked, large, false);
         }
         let numbers: Vec<u64> = listings.0.lock().1.iter().map(|listing| listing.number).collect();

@@ -15,14 +15,14 @@ use tokio::runtime::Handle;
 use tokio::sync::Semaphore;
 use tonic::Code;
 
-use super::answer::Refusal;
-use super::call::shown;
+use super::answer::ApiError;
+use super::call::excerpt;
 use super::gate::Gate;
 use super::history::History;
 use super::links::Links;
 use super::listings::Listings;
 use super::live::Live;
-use super::tryout::Tryout;
+use super::test_client::TestListener;
 
 pub(super) struct Node {
     pub(super) runtime: Handle,
@@ -36,13 +36,13 @@ pub(super) struct Node {
     pub(super) history: History,
     pub(super) listings: Listings,
     /// Permits for traces in the dashboard.
-    pub(super) watchers: Arc<Semaphore>,
+    pub(super) trace_permits: Arc<Semaphore>,
     /// The listener for test clients of the dashboard.
-    pub(super) tryout: Tryout,
+    pub(super) tryout: TestListener,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Whom<'a> {
+pub(super) enum Target<'a> {
     All,
     One(&'a str),
 }
@@ -51,15 +51,15 @@ pub(super) struct Pages(Parts);
 
 impl Pages {
     /// The next page, with the name of its node.
-    pub(super) async fn next(&mut self) -> Result<Option<(String, NodeAnswer)>, Refusal> {
+    pub(super) async fn next(&mut self) -> Result<Option<(String, NodeAnswer)>, ApiError> {
         let Some(part) = self.0.recv().await else {
-            return Err(Refusal::new(
+            return Err(ApiError::new(
                 StatusCode::INTERNAL_SERVER_ERROR,
                 "INTERNAL_ERROR",
                 "the answer was interrupted",
             ));
         };
-        let part = part.map_err(|status| refused(&status))?;
+        let part = part.map_err(|status| from_status(&status))?;
         match part.part {
             Some(Part::Answer(answer)) => Ok(Some((part.node, answer))),
             Some(Part::Summary(summary)) => match summary.silent.first() {
@@ -69,11 +69,11 @@ impl Pages {
                         true => ("INTERNAL_ERROR", "refuses"),
                         false => ("NODE_DOWN", "did not answer"),
                     };
-                    let why = format!("`{}` {what}: {}", silent.node, shown(&silent.reason));
-                    Err(Refusal::new(StatusCode::INTERNAL_SERVER_ERROR, code, why))
+                    let why = format!("`{}` {what}: {}", silent.node, excerpt(&silent.reason));
+                    Err(ApiError::new(StatusCode::INTERNAL_SERVER_ERROR, code, why))
                 }
             },
-            None => Err(Refusal::new(
+            None => Err(ApiError::new(
                 StatusCode::INTERNAL_SERVER_ERROR,
                 "INTERNAL_ERROR",
                 "unsupported answer of another version",
@@ -81,7 +81,7 @@ impl Pages {
         }
     }
 
-    pub(super) async fn all(mut self) -> Result<Vec<(String, Said)>, Refusal> {
+    pub(super) async fn all(mut self) -> Result<Vec<(String, Said)>, ApiError> {
         let mut answers = Vec::new();
         while let Some((node, answer)) = self.next().await? {
             answers.extend(answer.answer.map(|answer| (node, answer)));
@@ -90,37 +90,37 @@ impl Pages {
     }
 }
 
-fn refused(status: &tonic::Status) -> Refusal {
+fn from_status(status: &tonic::Status) -> ApiError {
     match status.code() {
-        Code::NotFound => Refusal::missing("NOT_FOUND", status.message()),
-        Code::Unavailable => Refusal::new(StatusCode::INTERNAL_SERVER_ERROR, "NODE_DOWN", status.message()),
-        _ => Refusal::bad(status.message()),
+        Code::NotFound => ApiError::not_found("NOT_FOUND", status.message()),
+        Code::Unavailable => ApiError::new(StatusCode::INTERNAL_SERVER_ERROR, "NODE_DOWN", status.message()),
+        _ => ApiError::bad(status.message()),
     }
 }
 
 impl Node {
     /// Requests up to `limit` rows of each node. 0 means all.
-    pub(super) fn pages(&self, question: Question, whom: Whom<'_>, limit: u64) -> Result<Pages, Refusal> {
-        self.asker.ask(request(question, whom, limit)).map(Pages).map_err(|status| refused(&status))
+    pub(super) fn pages(&self, question: Question, whom: Target<'_>, limit: u64) -> Result<Pages, ApiError> {
+        self.asker.ask(request(question, whom, limit)).map(Pages).map_err(|status| from_status(&status))
     }
 
-    pub(super) async fn ask(&self, question: Question, whom: Whom<'_>) -> Result<Vec<(String, Said)>, Refusal> {
+    pub(super) async fn ask(&self, question: Question, whom: Target<'_>) -> Result<Vec<(String, Said)>, ApiError> {
         self.pages(question, whom, 0)?.all().await
     }
 
     /// Sends a request that changes something.
-    pub(super) fn order(&self, question: Question, whom: Whom<'_>) -> Result<Pages, Refusal> {
-        self.asker.order(request(question, whom, 0)).map(Pages).map_err(|status| refused(&status))
+    pub(super) fn command(&self, question: Question, whom: Target<'_>) -> Result<Pages, ApiError> {
+        self.asker.order(request(question, whom, 0)).map(Pages).map_err(|status| from_status(&status))
     }
 }
 
 /// The answers, and the unresponsive nodes with the reasons.
-pub(super) type Heard = (Vec<(String, Said)>, Vec<(String, String)>);
+pub(super) type PollResult = (Vec<(String, Said)>, Vec<(String, String)>);
 
 /// Requests data for a live display, with a timeout in milliseconds. Unresponsive nodes are listed, not an error.
-pub(super) async fn hear(node: &Node, question: Question, millis: u32) -> Heard {
+pub(super) async fn poll_nodes(node: &Node, question: Question, millis: u32) -> PollResult {
     let (mut said, mut silent) = (Vec::new(), Vec::new());
-    let request = AskRequest { timeout_ms: millis, ..request(question, Whom::All, 0) };
+    let request = AskRequest { timeout_ms: millis, ..request(question, Target::All, 0) };
     let Ok(mut parts) = node.asker.ask(request) else { return (said, silent) };
     while let Some(Ok(part)) = parts.recv().await {
         match part.part {
@@ -132,10 +132,10 @@ pub(super) async fn hear(node: &Node, question: Question, millis: u32) -> Heard 
     (said, silent)
 }
 
-fn request(question: Question, whom: Whom<'_>, limit: u64) -> AskRequest {
+fn request(question: Question, whom: Target<'_>, limit: u64) -> AskRequest {
     let node = match whom {
-        Whom::All => String::new(),
-        Whom::One(node) => node.to_owned(),
+        Target::All => String::new(),
+        Target::One(node) => node.to_owned(),
     };
     AskRequest { question: Some(NodeQuestion { question: Some(question) }), node, limit, ..AskRequest::default() }
 }

@@ -6,12 +6,12 @@ use brokerd_admin::grpc::Need;
 use brokerd_base::registry::Boxed;
 use hyper::{Method, StatusCode};
 
-use super::answer::{Answer, Refusal};
+use super::answer::{Answer, ApiError};
 use super::api::ROUTES;
 use super::call::{self, Call};
 use super::node::Node;
 
-pub(super) type Handler = for<'a> fn(&'a Arc<Node>, &'a Call) -> Boxed<'a, Result<Answer, Refusal>>;
+pub(super) type Handler = for<'a> fn(&'a Arc<Node>, &'a Call) -> Boxed<'a, Result<Answer, ApiError>>;
 
 pub(super) struct Route {
     pub(super) method: Method,
@@ -24,7 +24,7 @@ pub(super) struct Route {
 
 pub(super) const BASE: &str = "/api/v5";
 
-pub(super) fn find(method: &Method, path: &str) -> Result<(&'static Route, Vec<String>), Refusal> {
+pub(super) fn find(method: &Method, path: &str) -> Result<(&'static Route, Vec<String>), ApiError> {
     // Scripts that wait for a broker also request `/status` without the prefix.
     let inner = path.strip_prefix(BASE).filter(|rest| rest.starts_with('/')).or((path == "/status").then_some(path));
     let method = if *method == Method::HEAD { &Method::GET } else { method };
@@ -37,11 +37,11 @@ pub(super) fn find(method: &Method, path: &str) -> Result<(&'static Route, Vec<S
         others.push(route.method.as_str());
     }
     if others.is_empty() {
-        let why = format!("there is no `{}`: docs/http-api.md lists all paths", call::shown(path));
-        return Err(Refusal::missing("NOT_FOUND", why));
+        let why = format!("there is no `{}`: docs/http-api.md lists all paths", call::excerpt(path));
+        return Err(ApiError::not_found("NOT_FOUND", why));
     }
     let why = format!("this path supports {}", others.join(", "));
-    Err(Refusal::new(StatusCode::METHOD_NOT_ALLOWED, "METHOD_NOT_ALLOWED", why))
+    Err(ApiError::new(StatusCode::METHOD_NOT_ALLOWED, "METHOD_NOT_ALLOWED", why))
 }
 
 fn matches(pattern: &str, path: &str) -> Option<Vec<String>> {
@@ -49,7 +49,7 @@ fn matches(pattern: &str, path: &str) -> Option<Vec<String>> {
     loop {
         match (wanted.next(), given.next()) {
             (None, None) => return Some(parts),
-            (Some("{}"), Some(part)) if !part.is_empty() => parts.push(call::part(part)?),
+            (Some("{}"), Some(part)) if !part.is_empty() => parts.push(call::decode_segment(part)?),
             (Some(wanted), Some(part)) if wanted == part => {}
             _ => return None,
         }
@@ -58,12 +58,12 @@ fn matches(pattern: &str, path: &str) -> Option<Vec<String>> {
 
 impl Route {
     /// Refuses unknown keys. They may be filters, and must not be ignored.
-    pub(super) fn check(&self, query: &[(String, String)]) -> Result<(), Refusal> {
+    pub(super) fn check(&self, query: &[(String, String)]) -> Result<(), ApiError> {
         let Some((unknown, _)) = query.iter().find(|(name, _)| !self.takes.contains(&name.as_str())) else {
             return Ok(());
         };
         let takes = if self.takes.is_empty() { "nothing".to_owned() } else { self.takes.join(", ") };
-        Err(Refusal::parameter(format!("unknown parameter `{}`: this path takes {takes}", call::shown(unknown))))
+        Err(ApiError::bad_param(format!("unknown parameter `{}`: this path takes {takes}", call::excerpt(unknown))))
     }
 }
 
@@ -73,7 +73,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn paths_are_taken_apart_before_they_are_decoded() {
+    fn paths_are_split_before_decoding() {
         assert_eq!(matches("/clients/{}", "/clients/a%2Fb%3Ac"), Some(vec!["a/b:c".to_owned()]));
         assert_eq!(matches("/clients/{}", "/clients/"), None);
         assert_eq!(matches("/clients/{}", "/clients/a/b"), None);
@@ -81,7 +81,7 @@ mod tests {
     }
 
     #[test]
-    fn another_method_is_told_which_there_are() {
+    fn wrong_method_lists_supported_methods() {
         let told = |method, path| find(&method, path).err().map(|refusal| (refusal.status.as_u16(), refusal.message));
         assert!(told(Method::GET, "/api/v5/clients").is_none() && told(Method::HEAD, "/api/v5/status").is_none());
         assert_eq!(told(Method::PUT, "/api/v5/clients"), Some((405, "this path supports GET".into())));
@@ -89,7 +89,7 @@ mod tests {
     }
 
     #[test]
-    fn no_route_stands_in_the_table_twice() {
+    fn routes_are_unique() {
         for (at, route) in ROUTES.iter().enumerate() {
             let same = |other: &Route| other.path == route.path && other.method == route.method;
             assert!(!ROUTES[..at].iter().any(same), "{} {}", route.method, route.path);
@@ -97,7 +97,7 @@ mod tests {
     }
 
     #[test]
-    fn only_what_reads_goes_without_rights() {
+    fn public_routes_are_read_only() {
         for route in ROUTES.iter().filter(|route| route.need == Need::Nothing) {
             assert!(route.method == Method::GET || route.path == "/login", "{} {}", route.method, route.path);
         }

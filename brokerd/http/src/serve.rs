@@ -24,29 +24,29 @@ use tokio::sync::Semaphore;
 use tokio_rustls::TlsAcceptor;
 use tokio_util::sync::CancellationToken;
 
-use super::answer::{Answer, Refusal};
+use super::answer::{Answer, ApiError};
+use super::audit::PendingAuditEntry;
 use super::call::{self, Call};
 use super::gate::Caller;
 use super::node::Node;
-use super::record::PendingAuditEntry;
-use super::{Stage, api, files, routes, tryout};
+use super::{NodeCell, api, files, routes, test_client};
 
 /// Limit for connections. Further ones are closed at once.
-const CONNECTIONS: usize = 64;
+const MAX_CONNECTIONS: usize = 64;
 /// Limit for the request line and the headers, in bytes. A client id in a path can have 64 KiB, with three characters
 /// for each byte.
-const HEAD: usize = 256 * 1024;
+const MAX_HEAD_SIZE: usize = 256 * 1024;
 const HEAD_TIMEOUT: Duration = Duration::from_secs(10);
-const STREAMS: u32 = 16;
+const MAX_STREAMS: u32 = 16;
 /// Vanished clients are detected after twice this time.
 const KEEP_ALIVE: Duration = Duration::from_secs(30);
-const BODY: usize = 1 << 20;
+const MAX_BODY_SIZE: usize = 1 << 20;
 const BODY_TIMEOUT: Duration = Duration::from_secs(30);
 /// The pause after a failed accept, most likely for lack of file descriptors.
-const PAUSE: Duration = Duration::from_millis(100);
+const RETRY_DELAY: Duration = Duration::from_millis(100);
 
-pub(super) async fn run(sockets: Sockets, tls: Option<Arc<Service>>, stage: Arc<Stage>, stop: CancellationToken) {
-    let places = Arc::new(Semaphore::new(CONNECTIONS));
+pub(super) async fn run(sockets: Sockets, tls: Option<Arc<Service>>, stage: Arc<NodeCell>, stop: CancellationToken) {
+    let places = Arc::new(Semaphore::new(MAX_CONNECTIONS));
     let mut connections = tokio::task::JoinSet::new();
     loop {
         while connections.try_join_next().is_some() {}
@@ -55,7 +55,7 @@ pub(super) async fn run(sockets: Sockets, tls: Option<Arc<Service>>, stage: Arc<
             accepted = sockets.accept() => accepted,
         };
         let Ok((stream, from)) = accepted else {
-            tokio::time::sleep(PAUSE).await;
+            tokio::time::sleep(RETRY_DELAY).await;
             continue;
         };
         let Ok(place) = places.clone().try_acquire_owned() else { continue };
@@ -63,7 +63,7 @@ pub(super) async fn run(sockets: Sockets, tls: Option<Arc<Service>>, stage: Arc<
         connections.spawn(brokerd_base::boxed(async move {
             let _ = stream.set_nodelay(true);
             match tls {
-                Some(tls) => encrypted(stream, tls, from, stage).await,
+                Some(tls) => serve_tls(stream, tls, from, stage).await,
                 None => connection(stream, false, from, stage).await,
             }
             drop(place);
@@ -72,14 +72,14 @@ pub(super) async fn run(sockets: Sockets, tls: Option<Arc<Service>>, stage: Arc<
 }
 
 /// Serves a client after its TLS handshake. With HTTP/2, a page needs only one connection.
-async fn encrypted(stream: TcpStream, tls: Arc<ServerConfig>, from: SocketAddr, stage: Arc<Stage>) {
+async fn serve_tls(stream: TcpStream, tls: Arc<ServerConfig>, from: SocketAddr, stage: Arc<NodeCell>) {
     let greeting = TlsAcceptor::from(tls).accept(stream);
     let Ok(Ok(stream)) = tokio::time::timeout(HEAD_TIMEOUT, greeting).await else { return };
-    let is_second = stream.get_ref().1.alpn_protocol() == Some(b"h2");
-    connection(stream, is_second, from, stage).await;
+    let is_http2 = stream.get_ref().1.alpn_protocol() == Some(b"h2");
+    connection(stream, is_http2, from, stage).await;
 }
 
-async fn connection<S>(stream: S, is_second: bool, from: SocketAddr, stage: Arc<Stage>)
+async fn connection<S>(stream: S, is_http2: bool, from: SocketAddr, stage: Arc<NodeCell>)
 where
     S: AsyncRead + AsyncWrite + Send + Unpin + 'static,
 {
@@ -87,39 +87,39 @@ where
         let stage = stage.clone();
         async move { Ok::<_, Infallible>(answer(request, from, &stage).await) }
     });
-    if is_second {
+    if is_http2 {
         let mut builder = http2::Builder::new(TokioExecutor::new());
-        builder.timer(TokioTimer::new()).max_concurrent_streams(STREAMS).max_header_list_size(HEAD as u32);
+        builder.timer(TokioTimer::new()).max_concurrent_streams(MAX_STREAMS).max_header_list_size(MAX_HEAD_SIZE as u32);
         builder.keep_alive_interval(Some(KEEP_ALIVE)).keep_alive_timeout(KEEP_ALIVE);
         let _ = builder.serve_connection(TokioIo::new(stream), service).await;
         return;
     }
     let mut builder = http1::Builder::new();
-    builder.timer(TokioTimer::new()).header_read_timeout(HEAD_TIMEOUT).max_buf_size(HEAD);
+    builder.timer(TokioTimer::new()).header_read_timeout(HEAD_TIMEOUT).max_buf_size(MAX_HEAD_SIZE);
     // A client that disconnects or does not speak HTTP gets no answer.
     let _ = builder.serve_connection(TokioIo::new(stream), service).with_upgrades().await;
 }
 
-async fn answer(mut request: Request<Incoming>, from: SocketAddr, stage: &Stage) -> Answer {
+async fn answer(mut request: Request<Incoming>, from: SocketAddr, stage: &NodeCell) -> Answer {
     // HTTP/2 sends the host as `:authority`.
     let authority = request.uri().authority().and_then(|authority| HeaderValue::from_str(authority.as_str()).ok());
     if let (Some(host), false) = (authority, request.headers().contains_key(HOST)) {
         request.headers_mut().insert(HOST, host);
     }
     let has_no_body = request.method() == Method::HEAD && request.version() == Version::HTTP_2;
-    let starting = || Refusal::new(StatusCode::SERVICE_UNAVAILABLE, "NOT_READY", "the node is starting");
+    let starting = || ApiError::new(StatusCode::SERVICE_UNAVAILABLE, "NOT_READY", "the node is starting");
     let answer = match stage.node.get() {
-        Some(node) => handle(request, from, node).await.unwrap_or_else(|refusal| refusal.answer()),
-        None => starting().answer(),
+        Some(node) => handle(request, from, node).await.unwrap_or_else(|refusal| refusal.to_response()),
+        None => starting().to_response(),
     };
     // hyper omits the body itself in HTTP/1.
     if has_no_body { answer.map(|_| Empty::new().boxed()) } else { answer }
 }
 
 /// Checks the caller's permissions before it reads the body, so that unauthenticated clients cannot fill the memory.
-async fn handle(request: Request<Incoming>, from: SocketAddr, node: &Arc<Node>) -> Result<Answer, Refusal> {
-    if request.uri().path() == tryout::PATH {
-        return tryout::open(request, from, node).await;
+async fn handle(request: Request<Incoming>, from: SocketAddr, node: &Arc<Node>) -> Result<Answer, ApiError> {
+    if request.uri().path() == test_client::PATH {
+        return test_client::open(request, from, node).await;
     }
     let (head, body) = request.into_parts();
     if let Some(file) = files::find(&head.method, head.uri.path()) {
@@ -129,49 +129,49 @@ async fn handle(request: Request<Incoming>, from: SocketAddr, node: &Arc<Node>) 
     let (route, parts) = routes::find(&head.method, head.uri.path())?;
     let caller = match route.need {
         Need::Nothing => None,
-        _ => Some(admit(route.need, node.gate.caller(&head.method, &head.headers, wall_millis())?)?),
+        _ => Some(authorize(route.need, node.gate.caller(&head.method, &head.headers, wall_millis())?)?),
     };
-    let query = call::query(head.uri.query())?;
+    let query = call::parse_query(head.uri.query())?;
     route.check(&query)?;
     let body = read(body).await?;
-    let from = origin(from, &head.headers, node.gate.config.behind_proxy);
+    let from = client_ip(from, &head.headers, node.gate.config.behind_proxy);
     let call = Call { parts, query, headers: head.headers, body, caller, from };
-    let pending_audit_entry = PendingAuditEntry::of(route, &call);
+    let pending_audit_entry = PendingAuditEntry::new(route, &call);
     let mut answer = (route.run)(node, &call).await;
     if let Some(pending_audit_entry) = pending_audit_entry {
-        pending_audit_entry.end(node, route, &call, head.uri.path(), &answer);
+        pending_audit_entry.record(node, route, &call, head.uri.path(), &answer);
     } else if let Ok(answer) = &mut answer {
         api::renew(node, &call, answer);
     }
     answer
 }
 
-pub(super) fn admit(need: Need, caller: Option<Caller>) -> Result<Caller, Refusal> {
+pub(super) fn authorize(need: Need, caller: Option<Caller>) -> Result<Caller, ApiError> {
     let Some(caller) = caller else {
         let why = "log in with an API key (Basic) or a token of POST /api/v5/login (Bearer)";
-        return Err(Refusal::new(StatusCode::UNAUTHORIZED, "AUTHORIZATION_HEADER_ERROR", why));
+        return Err(ApiError::new(StatusCode::UNAUTHORIZED, "AUTHORIZATION_HEADER_ERROR", why));
     };
     if caller.role.may(need) {
         return Ok(caller);
     }
     let why =
-        format!("`{}` has the role {}, which does not permit this", call::shown(&caller.name), caller.role.name());
-    Err(Refusal::new(StatusCode::FORBIDDEN, "UNAUTHORIZED_ROLE", why))
+        format!("`{}` has the role {}, which does not permit this", call::excerpt(&caller.name), caller.role.name());
+    Err(ApiError::new(StatusCode::FORBIDDEN, "UNAUTHORIZED_ROLE", why))
 }
 
-async fn read(body: Incoming) -> Result<Bytes, Refusal> {
-    match tokio::time::timeout(BODY_TIMEOUT, Limited::new(body, BODY).collect()).await {
+async fn read(body: Incoming) -> Result<Bytes, ApiError> {
+    match tokio::time::timeout(BODY_TIMEOUT, Limited::new(body, MAX_BODY_SIZE).collect()).await {
         Ok(Ok(body)) => Ok(body.to_bytes()),
         Ok(Err(error)) => {
             let why = format!("cannot read the body: {error}; the limit is 1 MiB");
-            Err(Refusal::new(StatusCode::PAYLOAD_TOO_LARGE, "BAD_REQUEST", why))
+            Err(ApiError::new(StatusCode::PAYLOAD_TOO_LARGE, "BAD_REQUEST", why))
         }
-        Err(_) => Err(Refusal::new(StatusCode::REQUEST_TIMEOUT, "BAD_REQUEST", "timed out waiting for the body")),
+        Err(_) => Err(ApiError::new(StatusCode::REQUEST_TIMEOUT, "BAD_REQUEST", "timed out waiting for the body")),
     }
 }
 
 /// The address of the caller. Behind a proxy, only the last forwarded address is reliable, because the proxy added it.
-pub(super) fn origin(from: SocketAddr, headers: &HeaderMap, is_behind_proxy: bool) -> std::net::IpAddr {
+pub(super) fn client_ip(from: SocketAddr, headers: &HeaderMap, is_behind_proxy: bool) -> std::net::IpAddr {
     let forwarded = headers.get(HeaderName::from_static("x-forwarded-for")).filter(|_| is_behind_proxy);
     let last = forwarded.and_then(|value| value.to_str().ok()).and_then(|value| value.rsplit(',').next());
     last.and_then(|address| address.trim().parse().ok()).unwrap_or_else(|| from.ip()).to_canonical()

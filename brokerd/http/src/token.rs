@@ -10,14 +10,14 @@ use parking_lot::Mutex;
 use ring::hmac;
 use ring::rand::{SecureRandom, SystemRandom};
 
-pub(super) const LIFE: u64 = 3_600_000;
+pub(super) const TTL_MS: u64 = 3_600_000;
 /// Tolerance for clock differences between nodes, in milliseconds.
-const SKEW: u64 = 60_000;
+const MAX_SKEW: u64 = 60_000;
 /// Separates a name from the number of its login. No name in `http.users_file` can contain it.
-pub(super) const BETWEEN: char = ':';
+pub(super) const SEPARATOR: char = ':';
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Bearer {
+pub(super) struct Claims {
     pub(super) name: String,
     /// The name and the number of this login. For a login from the user database, the id of the password is between
     /// them. Tokens of an earlier release have only the name.
@@ -30,13 +30,13 @@ pub(super) struct Bearer {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum BadToken {
     Forged,
-    Old,
+    Expired,
 }
 
 pub(super) struct Tokens {
     key: hmac::Key,
     /// When a login, or all logins of a name, were revoked.
-    ended: Mutex<HashMap<String, u64>>,
+    revoked: Mutex<HashMap<String, u64>>,
 }
 
 impl Tokens {
@@ -50,25 +50,25 @@ impl Tokens {
             None => hmac::Key::generate(hmac::HMAC_SHA256, &SystemRandom::new())
                 .map_err(|_| "the system provides no random numbers".to_owned())?,
         };
-        Ok(Self { key, ended: Mutex::default() })
+        Ok(Self { key, revoked: Mutex::default() })
     }
 
     /// The name of the dashboard's cookie. It differs between clusters, because browsers send the cookies of one host
     /// to all its ports.
-    pub(super) fn cookie(&self) -> String {
+    pub(super) fn cookie_name(&self) -> String {
         let tag = hmac::sign(&self.key, b"cookie");
         format!("brokerd_{}", URL_SAFE_NO_PAD.encode(&tag.as_ref()[..6]))
     }
 
     /// The first token of a new login. `who` is a name, and may contain the id of its password after a colon. `None` if
     /// the system has no random numbers.
-    pub(super) fn begin(&self, who: &str, role: Role, now: u64) -> Option<String> {
-        let name = who.split(BETWEEN).next().unwrap_or_default();
+    pub(super) fn log_in(&self, who: &str, role: Role, now: u64) -> Option<String> {
+        let name = who.split(SEPARATOR).next().unwrap_or_default();
         let mut number = [0; 9];
         SystemRandom::new().fill(&mut number).ok()?;
         // The last logout may have a time ahead of this clock. The new token must be later.
-        let ended = self.ended.lock().get(name).copied().unwrap_or(0);
-        let login = format!("{who}{BETWEEN}{}", URL_SAFE_NO_PAD.encode(number));
+        let ended = self.revoked.lock().get(name).copied().unwrap_or(0);
+        let login = format!("{who}{SEPARATOR}{}", URL_SAFE_NO_PAD.encode(number));
         Some(self.issue(&login, role, now.max(ended.saturating_add(1))))
     }
 
@@ -78,17 +78,17 @@ impl Tokens {
         format!("{said}.{tag}")
     }
 
-    pub(super) fn read(&self, token: &str, now: u64) -> Result<Bearer, BadToken> {
+    pub(super) fn verify(&self, token: &str, now: u64) -> Result<Claims, BadToken> {
         let (said, tag) = token.rsplit_once('.').ok_or(BadToken::Forged)?;
         let tag = URL_SAFE_NO_PAD.decode(tag).map_err(|_| BadToken::Forged)?;
         hmac::verify(&self.key, said.as_bytes(), &tag).map_err(|_| BadToken::Forged)?;
         let bearer = parse(said).ok_or(BadToken::Forged)?;
-        let is_in_time = bearer.since <= now.saturating_add(SKEW) && now < bearer.since.saturating_add(LIFE);
-        if is_in_time && !self.has_ended(&bearer) { Ok(bearer) } else { Err(BadToken::Old) }
+        let is_in_time = bearer.since <= now.saturating_add(MAX_SKEW) && now < bearer.since.saturating_add(TTL_MS);
+        if is_in_time && !self.is_revoked(&bearer) { Ok(bearer) } else { Err(BadToken::Expired) }
     }
 
-    fn has_ended(&self, bearer: &Bearer) -> bool {
-        let ended = self.ended.lock();
+    fn is_revoked(&self, bearer: &Claims) -> bool {
+        let ended = self.revoked.lock();
         let is_numbered = bearer.login != bearer.name;
         // Ignore the time at which a single login was revoked. A page may renew its token at the same moment.
         is_numbered && ended.contains_key(&bearer.login)
@@ -96,29 +96,29 @@ impl Tokens {
     }
 
     /// Revokes a login, or all current logins of a name.
-    pub(super) fn end(&self, login: &str, now: u64) {
-        self.join(&HashMap::from([(login.to_owned(), now)]), now);
+    pub(super) fn revoke(&self, login: &str, now: u64) {
+        self.merge(&HashMap::from([(login.to_owned(), now)]), now);
     }
 
     /// Merges revocations from another node. Returns all known ones.
-    pub(super) fn join(&self, theirs: &HashMap<String, u64>, now: u64) -> HashMap<String, u64> {
-        let mut ended = self.ended.lock();
+    pub(super) fn merge(&self, theirs: &HashMap<String, u64>, now: u64) -> HashMap<String, u64> {
+        let mut ended = self.revoked.lock();
         for (name, until) in theirs {
             let known = ended.entry(name.clone()).or_default();
             // Limit times from clocks far ahead, which would lock the name out. New tokens get a later time, and are
             // still valid here.
-            *known = (*known).max(*until).min(now.saturating_add(SKEW - 1));
+            *known = (*known).max(*until).min(now.saturating_add(MAX_SKEW - 1));
         }
-        ended.retain(|_, until| now < until.saturating_add(LIFE + SKEW)); // older tokens have expired anyway
+        ended.retain(|_, until| now < until.saturating_add(TTL_MS + MAX_SKEW)); // older tokens have expired anyway
         ended.clone()
     }
 }
 
-fn parse(said: &str) -> Option<Bearer> {
+fn parse(said: &str) -> Option<Claims> {
     let mut parts = said.strip_prefix("v1.")?.split('.');
     let login = String::from_utf8(URL_SAFE_NO_PAD.decode(parts.next()?).ok()?).ok()?;
-    let name = login.split(BETWEEN).next().unwrap_or_default().to_owned();
-    let bearer = Bearer { name, login, role: Role::parse(parts.next()?)?, since: parts.next()?.parse().ok()? };
+    let name = login.split(SEPARATOR).next().unwrap_or_default().to_owned();
+    let bearer = Claims { name, login, role: Role::parse(parts.next()?)?, since: parts.next()?.parse().ok()? };
     parts.next().is_none().then_some(bearer)
 }
 
@@ -130,59 +130,59 @@ mod tests {
     const NOW: u64 = 1_800_000_000_000;
 
     #[test]
-    fn every_node_of_a_cluster_takes_it_and_no_other() {
+    fn token_is_valid_only_in_its_cluster() {
         let [a, b, c] = [Some("one secret for us"), Some("one secret for us"), None].map(|it| Tokens::new(it).unwrap());
         let token = a.issue("ann.é", Role::Operator, NOW);
-        let bearer = Bearer { name: "ann.é".into(), login: "ann.é".into(), role: Role::Operator, since: NOW };
-        assert_eq!(b.read(&token, NOW + 5), Ok(bearer));
-        assert_eq!(c.read(&token, NOW), Err(BadToken::Forged));
-        assert_eq!(b.read(&token.replace("operator", "administrator"), NOW), Err(BadToken::Forged));
-        assert_eq!(b.read("v1.x", NOW), Err(BadToken::Forged));
-        assert_eq!(a.cookie(), b.cookie());
-        assert_ne!(a.cookie(), c.cookie());
+        let bearer = Claims { name: "ann.é".into(), login: "ann.é".into(), role: Role::Operator, since: NOW };
+        assert_eq!(b.verify(&token, NOW + 5), Ok(bearer));
+        assert_eq!(c.verify(&token, NOW), Err(BadToken::Forged));
+        assert_eq!(b.verify(&token.replace("operator", "administrator"), NOW), Err(BadToken::Forged));
+        assert_eq!(b.verify("v1.x", NOW), Err(BadToken::Forged));
+        assert_eq!(a.cookie_name(), b.cookie_name());
+        assert_ne!(a.cookie_name(), c.cookie_name());
     }
 
     #[test]
-    fn it_ends_after_an_hour_and_with_the_logout() {
+    fn token_ends_by_expiry_or_logout() {
         let tokens = Tokens::new(None).unwrap();
         let token = tokens.issue("ann", Role::Viewer, NOW);
-        assert!(tokens.read(&token, NOW + LIFE - 1).is_ok());
-        assert_eq!(tokens.read(&token, NOW + LIFE), Err(BadToken::Old));
-        tokens.end("ann", NOW + 1);
-        assert_eq!(tokens.read(&token, NOW + 2), Err(BadToken::Old));
-        assert!(tokens.read(&tokens.begin("ann", Role::Viewer, NOW + 1).unwrap(), NOW + 2).is_ok());
-        assert!(tokens.read(&tokens.issue("bob", Role::Viewer, NOW), NOW + 2).is_ok());
+        assert!(tokens.verify(&token, NOW + TTL_MS - 1).is_ok());
+        assert_eq!(tokens.verify(&token, NOW + TTL_MS), Err(BadToken::Expired));
+        tokens.revoke("ann", NOW + 1);
+        assert_eq!(tokens.verify(&token, NOW + 2), Err(BadToken::Expired));
+        assert!(tokens.verify(&tokens.log_in("ann", Role::Viewer, NOW + 1).unwrap(), NOW + 2).is_ok());
+        assert!(tokens.verify(&tokens.issue("bob", Role::Viewer, NOW), NOW + 2).is_ok());
     }
 
     #[test]
     fn logout_ends_one_login() {
         let tokens = Tokens::new(None).unwrap();
-        let login = |token: &str| tokens.read(token, NOW + 9).map(|bearer| bearer.login);
-        let [one, other] = [0, 1].map(|_| tokens.begin("ann", Role::Viewer, NOW).unwrap());
+        let login = |token: &str| tokens.verify(token, NOW + 9).map(|bearer| bearer.login);
+        let [one, other] = [0, 1].map(|_| tokens.log_in("ann", Role::Viewer, NOW).unwrap());
         let ended = login(&one).unwrap();
-        assert_eq!(tokens.read(&one, NOW).unwrap().name, "ann");
-        tokens.end(&ended, NOW + 1);
-        assert_eq!(login(&one), Err(BadToken::Old));
+        assert_eq!(tokens.verify(&one, NOW).unwrap().name, "ann");
+        tokens.revoke(&ended, NOW + 1);
+        assert_eq!(login(&one), Err(BadToken::Expired));
         assert_eq!(
             login(&tokens.issue(&ended, Role::Viewer, NOW + 5)),
-            Err(BadToken::Old),
+            Err(BadToken::Expired),
             "a page renewed it meanwhile"
         );
         assert!(login(&other).is_ok());
-        tokens.end("ann", NOW + 2);
-        assert_eq!(login(&other), Err(BadToken::Old), "her password is another one");
-        assert!(login(&tokens.begin("ann", Role::Viewer, NOW + 2).unwrap()).is_ok());
+        tokens.revoke("ann", NOW + 2);
+        assert_eq!(login(&other), Err(BadToken::Expired), "her password is another one");
+        assert!(login(&tokens.log_in("ann", Role::Viewer, NOW + 2).unwrap()).is_ok());
     }
 
     #[test]
     fn remote_logout_ignores_clock_skew() {
         let [here, there] = [0, 1].map(|_| Tokens::new(Some("one secret for us")).unwrap());
         let token = here.issue("ann", Role::Viewer, NOW);
-        there.end("ann", NOW + 5000);
-        here.join(&there.join(&HashMap::new(), NOW), NOW);
-        assert_eq!(here.read(&token, NOW), Err(BadToken::Old));
-        assert!(here.read(&here.begin("ann", Role::Viewer, NOW + 1).unwrap(), NOW + 1).is_ok(), "she logs in again");
-        here.join(&HashMap::from([("bob".into(), u64::MAX)]), NOW);
-        assert!(here.read(&here.begin("bob", Role::Viewer, NOW).unwrap(), NOW).is_ok());
+        there.revoke("ann", NOW + 5000);
+        here.merge(&there.merge(&HashMap::new(), NOW), NOW);
+        assert_eq!(here.verify(&token, NOW), Err(BadToken::Expired));
+        assert!(here.verify(&here.log_in("ann", Role::Viewer, NOW + 1).unwrap(), NOW + 1).is_ok(), "she logs in again");
+        here.merge(&HashMap::from([("bob".into(), u64::MAX)]), NOW);
+        assert!(here.verify(&here.log_in("bob", Role::Viewer, NOW).unwrap(), NOW).is_ok());
     }
 }

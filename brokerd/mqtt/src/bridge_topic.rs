@@ -33,7 +33,7 @@ impl BridgeTopic {
     /// # Errors
     /// What is wrong with the line, as a message for the operator.
     pub fn parse(line: &str) -> Result<Self, String> {
-        let words = words(line)?;
+        let words = split_words(line)?;
         let word = |at: usize| words.get(at).map(String::as_str);
         let (goes_out, comes_in) = match word(1).unwrap_or("out") {
             "out" => (true, false),
@@ -51,8 +51,8 @@ impl BridgeTopic {
         if let Some(more) = word(5) {
             return Err(format!("`{more}` is too much: a line has at most five words"));
         }
-        let (of_pattern, pattern) = without_share(word(0).unwrap_or_default());
-        let (of_prefix, remote_prefix) = without_share(word(4).unwrap_or_default());
+        let (of_pattern, pattern) = split_share(word(0).unwrap_or_default());
+        let (of_prefix, remote_prefix) = split_share(word(4).unwrap_or_default());
         let share = of_pattern.or(of_prefix).map(str::to_owned);
         if goes_out && share.is_some() {
             return Err("`$share/` begins a special subscription, which only `in` lines can have".into());
@@ -73,7 +73,7 @@ impl BridgeTopic {
 }
 
 /// Splits `$share/GROUP/REST` into group and rest.
-fn without_share(word: &str) -> (Option<&str>, &str) {
+fn split_share(word: &str) -> (Option<&str>, &str) {
     let parts = word.strip_prefix("$share/").and_then(|rest| rest.split_once('/'));
     let parts = parts.filter(|(group, _)| !group.is_empty() && !group.contains(['+', '#']));
     parts.map_or((None, word), |(group, rest)| (Some(group), rest))
@@ -145,7 +145,7 @@ impl Side {
 }
 
 /// Splits a line at its spaces. Quotes keep spaces, and `""` is an empty word.
-fn words(line: &str) -> Result<Vec<String>, String> {
+fn split_words(line: &str) -> Result<Vec<String>, String> {
     let (mut words, mut rest) = (Vec::new(), line.trim());
     while !rest.is_empty() {
         let (word, after) = match rest.strip_prefix('"') {
@@ -170,24 +170,24 @@ mod tests {
 
     use super::*;
 
-    fn there(line: &str, topic: &str) -> Option<String> {
+    fn remote_topic(line: &str, topic: &str) -> Option<String> {
         let (line, mut name) = (BridgeTopic::parse(line).unwrap(), String::new());
         line.here.translate(&line.there, topic, &mut name).then_some(name)
     }
 
     #[test]
-    fn a_line_is_that_of_mosquitto() {
+    fn parses_mosquitto_topic_syntax() {
         let line = BridgeTopic::parse("sensors/#").unwrap();
         assert_eq!((line.goes_out, line.comes_in, line.qos), (true, false, Qos::AtLeastOnce));
-        assert_eq!(there("sensors/# out", "sensors/a").as_deref(), Some("sensors/a"));
-        assert_eq!(there(r##"# out 1 plant/ "line 7/""##, "plant/a/b").as_deref(), Some("line 7/a/b"));
-        assert_eq!(there(r##"# both 0 "" plant7/"##, "a").as_deref(), Some("plant7/a"));
+        assert_eq!(remote_topic("sensors/# out", "sensors/a").as_deref(), Some("sensors/a"));
+        assert_eq!(remote_topic(r##"# out 1 plant/ "line 7/""##, "plant/a/b").as_deref(), Some("line 7/a/b"));
+        assert_eq!(remote_topic(r##"# both 0 "" plant7/"##, "a").as_deref(), Some("plant7/a"));
         assert_eq!(
-            there(r#""" out 1 temperature cloud/temperature"#, "temperature").as_deref(),
+            remote_topic(r#""" out 1 temperature cloud/temperature"#, "temperature").as_deref(),
             Some("cloud/temperature")
         );
-        assert_eq!(there("# out 1 plant/", "other/a"), None);
-        assert_eq!(there("#", "$SYS/a"), None, "a wildcard leaves system topics out");
+        assert_eq!(remote_topic("# out 1 plant/", "other/a"), None);
+        assert_eq!(remote_topic("#", "$SYS/a"), None, "a wildcard leaves system topics out");
     }
 
     #[test]
@@ -211,7 +211,7 @@ mod tests {
     }
 
     #[test]
-    fn bad_lines_say_why() {
+    fn invalid_lines_report_the_reason() {
         for (line, why) in [
             ("", "is empty"),
             ("a/# upward", "not a direction"),

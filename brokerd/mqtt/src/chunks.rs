@@ -5,7 +5,7 @@ use std::ops::{Index, IndexMut};
 use std::vec::IntoIter;
 
 /// Elements in a chunk. With 24 to 48 bytes each, a chunk has a size that the allocator supports well.
-const CHUNK: usize = 256;
+const CHUNK_LEN: usize = 256;
 
 /// A vector that grows by chunks. Removing an element moves the last one to its index.
 #[derive(Debug)]
@@ -23,7 +23,7 @@ impl<T> Chunks<T> {
     /// The number of elements.
     #[must_use]
     pub fn len(&self) -> usize {
-        self.chunks.last().map_or(0, |last| (self.chunks.len() - 1) * CHUNK + last.len())
+        self.chunks.last().map_or(0, |last| (self.chunks.len() - 1) * CHUNK_LEN + last.len())
     }
 
     /// Whether there are no elements.
@@ -35,20 +35,20 @@ impl<T> Chunks<T> {
     /// The element at `place`.
     #[must_use]
     pub fn get(&self, place: usize) -> Option<&T> {
-        self.chunks.get(place / CHUNK)?.get(place % CHUNK)
+        self.chunks.get(place / CHUNK_LEN)?.get(place % CHUNK_LEN)
     }
 
     /// A mutable reference to the element at `place`.
     pub fn get_mut(&mut self, place: usize) -> Option<&mut T> {
-        self.chunks.get_mut(place / CHUNK)?.get_mut(place % CHUNK)
+        self.chunks.get_mut(place / CHUNK_LEN)?.get_mut(place % CHUNK_LEN)
     }
 
     /// Appends an element and returns its index.
     pub fn push(&mut self, element: T) -> usize {
         let place = self.len();
-        if place.is_multiple_of(CHUNK) {
+        if place.is_multiple_of(CHUNK_LEN) {
             // The first chunk grows as needed, because most vectors stay small.
-            let room = if place == 0 { 0 } else { CHUNK };
+            let room = if place == 0 { 0 } else { CHUNK_LEN };
             self.chunks.push(Vec::with_capacity(room));
         }
         if let Some(last) = self.chunks.last_mut() {
@@ -101,13 +101,13 @@ impl<T> Index<usize> for Chunks<T> {
     type Output = T;
 
     fn index(&self, place: usize) -> &T {
-        &self.chunks[place / CHUNK][place % CHUNK]
+        &self.chunks[place / CHUNK_LEN][place % CHUNK_LEN]
     }
 }
 
 impl<T> IndexMut<usize> for Chunks<T> {
     fn index_mut(&mut self, place: usize) -> &mut T {
-        &mut self.chunks[place / CHUNK][place % CHUNK]
+        &mut self.chunks[place / CHUNK_LEN][place % CHUNK_LEN]
     }
 }
 
@@ -119,7 +119,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn it_holds_what_a_vector_holds(turns in prop::collection::vec((0..900_usize, any::<prop::sample::Index>()), 1..8)) {
+        fn behaves_like_a_vec(turns in prop::collection::vec((0..900_usize, any::<prop::sample::Index>()), 1..8)) {
             let (mut chunks, mut plain) = (Chunks::default(), Vec::new());
             for (length, pick) in turns {
                 while plain.len() < length {
@@ -134,7 +134,7 @@ mod tests {
                 prop_assert!(chunks.iter().eq(&plain));
                 prop_assert_eq!(chunks.get(plain.len()), None);
                 let room: usize = chunks.chunks.iter().map(Vec::capacity).sum();
-                prop_assert!(room <= 4 * plain.len() + 16 + CHUNK, "room for {} of {}", room, plain.len());
+                prop_assert!(room <= 4 * plain.len() + 16 + CHUNK_LEN, "room for {} of {}", room, plain.len());
             }
         }
     }

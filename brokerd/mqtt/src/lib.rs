@@ -15,7 +15,7 @@ pub mod session;
 pub mod topic;
 pub mod trie;
 
-mod places;
+mod hash_index;
 mod text;
 mod types;
 

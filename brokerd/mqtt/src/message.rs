@@ -7,7 +7,7 @@ use crate::{Qos, Time, codec, text};
 
 /// The length of the properties needs only 28 bits. The other bits flag control characters and a named publisher, so
 /// that a delivery tests one word and a message does not grow.
-const LENGTH: u32 = (1 << 28) - 1;
+const LENGTH_MASK: u32 = (1 << 28) - 1;
 const CONTROL_IN_TOPIC: u32 = 1 << 31;
 const CONTROL_IN_PROPERTIES: u32 = 1 << 30;
 const HAS_PUBLISHER: u32 = 1 << 29;
@@ -65,12 +65,12 @@ impl Message {
         bytes.extend_from_slice(&topic.as_bytes()[..usize::from(topic_len)]);
         bytes.extend_from_slice(properties);
         bytes.extend_from_slice(payload);
-        let mut properties_len = u32::try_from(properties.len()).unwrap_or(0) & LENGTH;
+        let mut properties_len = u32::try_from(properties.len()).unwrap_or(0) & LENGTH_MASK;
         if text::has_control_character(topic) {
             properties_len |= CONTROL_IN_TOPIC;
         }
         if !properties.is_empty() {
-            properties_len |= flags_of(properties);
+            properties_len |= property_flags(properties);
         }
         *self = Self { topic_len, properties_len, bytes, ..Self::default() };
     }
@@ -79,7 +79,7 @@ impl Message {
     #[must_use]
     pub fn with_publisher(&self, publisher: Option<Publisher<'_>>) -> Self {
         let mut others = self.properties();
-        while Publisher::is_first_of(others) {
+        while Publisher::is_first_property(others) {
             others = Publisher::split(others).1;
         }
         let mut properties = Vec::with_capacity(others.len() + 64);
@@ -97,7 +97,7 @@ impl Message {
 
     /// Whether some clients must not receive the message unchanged.
     pub(crate) const fn needs_filtering(&self) -> bool {
-        self.properties_len > LENGTH
+        self.properties_len > LENGTH_MASK
     }
 
     /// Whether the topic or a property has a character that some clients refuse: see [`text`].
@@ -123,13 +123,13 @@ impl Message {
     #[must_use]
     pub fn properties(&self) -> &[u8] {
         let start = usize::from(self.topic_len);
-        &self.bytes[start..start + (self.properties_len & LENGTH) as usize]
+        &self.bytes[start..start + (self.properties_len & LENGTH_MASK) as usize]
     }
 
     /// The payload.
     #[must_use]
     pub fn payload(&self) -> &[u8] {
-        &self.bytes[usize::from(self.topic_len) + (self.properties_len & LENGTH) as usize..]
+        &self.bytes[usize::from(self.topic_len) + (self.properties_len & LENGTH_MASK) as usize..]
     }
 
     /// The topic as bytes, without a UTF-8 check, for the encoder.
@@ -155,7 +155,7 @@ impl Message {
 }
 
 #[inline(never)]
-fn flags_of(properties: &[u8]) -> u32 {
+fn property_flags(properties: &[u8]) -> u32 {
     let others = Publisher::split(properties).1;
     let publisher = if others.len() < properties.len() { HAS_PUBLISHER } else { 0 };
     publisher | if codec::has_control_character(others) { CONTROL_IN_PROPERTIES } else { 0 }

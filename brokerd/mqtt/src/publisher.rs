@@ -3,7 +3,7 @@
 //! Its name has a control character, so that nodes of earlier versions omit it for their clients too.
 
 /// The identifier of a user property, and its name.
-const HEAD: &[u8] = b"\x26\x00\x03\x01by";
+const PROPERTY_PREFIX: &[u8] = b"\x26\x00\x03\x01by";
 
 /// The client that has published a message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -18,7 +18,7 @@ impl<'a> Publisher<'a> {
     /// Splits encoded properties into the publisher and all others.
     #[must_use]
     pub fn split(properties: &'a [u8]) -> (Option<Self>, &'a [u8]) {
-        let parts = properties.strip_prefix(HEAD).and_then(|rest| {
+        let parts = properties.strip_prefix(PROPERTY_PREFIX).and_then(|rest| {
             let (length, rest) = rest.split_first_chunk()?;
             rest.split_at_checked(u16::from_be_bytes(*length).into())
         });
@@ -37,12 +37,12 @@ impl<'a> Publisher<'a> {
         let (colon, username) = self.username.map_or(("", ""), |name| (":", name));
         let parts = [&*digits, ":", self.client_id, colon, username];
         let Ok(length) = u16::try_from(parts.iter().map(|part| part.len()).sum::<usize>()) else { return };
-        out.extend_from_slice(HEAD);
+        out.extend_from_slice(PROPERTY_PREFIX);
         out.extend(length.to_be_bytes());
         parts.iter().for_each(|part| out.extend_from_slice(part.as_bytes()));
     }
 
-    pub(crate) fn is_first_of(properties: &[u8]) -> bool {
+    pub(crate) fn is_first_property(properties: &[u8]) -> bool {
         Publisher::split(properties).1.len() < properties.len()
     }
 }
@@ -53,7 +53,7 @@ mod tests {
     use crate::Message;
 
     #[test]
-    fn client_cannot_name_another_publisher() {
+    fn client_cannot_forge_publisher() {
         let other = b"\x26\x00\x01a\x00\x01b";
         let mut forged = Vec::new();
         for _ in 0..2 {

@@ -227,7 +227,7 @@ mod tests {
     use super::ReasonCode;
 
     #[test]
-    fn a_byte_that_stands_for_a_code_comes_back_and_43_bytes_do() {
+    fn all_assigned_codes_round_trip() {
         let codes: Vec<u8> = (0..=255).filter(|&byte| ReasonCode::from_byte(byte).is_some()).collect();
         assert_eq!(codes.len(), 8 + 0x23, "assigned bytes: {codes:02x?}");
         for byte in codes {
@@ -236,7 +236,7 @@ mod tests {
     }
 
     #[test]
-    fn v3_has_six_connack_codes_and_only_success_is_zero() {
+    fn reason_codes_map_to_v3_connack_codes() {
         for byte in 0x80..=0xA2 {
             let code = ReasonCode::from_byte(byte).unwrap();
             assert!((1..=5).contains(&code.connack_code_v3()), "{code:?}");

@@ -8,8 +8,8 @@ use crate::{MessageId, Qos};
 /// Data bits in each identifier. The bit above them is always set, because 0 is not a valid Subscription Identifier.
 const BITS: u32 = 27;
 const MASK: u128 = (1 << BITS) - 1;
-const PARTS_OF_ID: u32 = 5;
-const PARTS_OF_REST: u32 = 2;
+const ID_PARTS: u32 = 5;
+const TIME_AND_QOS_PARTS: u32 = 2;
 
 /// The id, queue time and original QoS of a message in a bridge's queue.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -40,8 +40,8 @@ impl Receipt {
     /// Decodes a receipt. `None` if these are ordinary Subscription Identifiers.
     #[must_use]
     pub fn of(identifiers: &[u32]) -> Option<Self> {
-        let (id, rest) = identifiers.split_at_checked(PARTS_OF_ID as usize)?;
-        if rest.len() != PARTS_OF_REST as usize {
+        let (id, rest) = identifiers.split_at_checked(ID_PARTS as usize)?;
+        if rest.len() != TIME_AND_QOS_PARTS as usize {
             return None;
         }
         let joined = |parts: &[u32]| parts.iter().rev().fold(0, |value, part| value << BITS | u128::from(*part) & MASK);
@@ -52,7 +52,7 @@ impl Receipt {
     fn identifiers(self) -> Box<[u32]> {
         let part = |value: u128, at: u32| 1 << BITS | (value >> (at * BITS) & MASK) as u32;
         let rest = u128::from(self.at) << 2 | self.qos as u128;
-        (0..PARTS_OF_ID).map(|at| part(self.id, at)).chain((0..PARTS_OF_REST).map(|at| part(rest, at))).collect()
+        (0..ID_PARTS).map(|at| part(self.id, at)).chain((0..TIME_AND_QOS_PARTS).map(|at| part(rest, at))).collect()
     }
 }
 
@@ -81,7 +81,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn receipt_survives_as_identifiers() {
+    fn receipt_round_trips_through_subscription_ids() {
         for qos in [Qos::AtMostOnce, Qos::AtLeastOnce, Qos::ExactlyOnce] {
             for id in [0, 1, u128::MAX, u128::MAX / 3] {
                 let receipt = Receipt { id, at: 4_102_444_800_000, qos };

@@ -4,12 +4,12 @@
 /// Whether `text` has a control character or a non-character.
 #[inline(always)]
 pub(crate) fn has_control_character(text: &str) -> bool {
-    !is_printable_ascii(text.as_bytes()) && has_any(text)
+    !is_printable_ascii(text.as_bytes()) && scan_chars(text)
 }
 
 #[cold]
 #[inline(never)]
-fn has_any(text: &str) -> bool {
+fn scan_chars(text: &str) -> bool {
     let is_non_character = |code: u32| matches!(code, 0xFDD0..=0xFDEF) || code & 0xFFFE == 0xFFFE;
     text.chars().any(|c| c.is_control() || is_non_character(c.into()))
 }
@@ -43,7 +43,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn finds_exactly_the_characters_of_the_standard() {
+    fn finds_exactly_the_disallowed_characters() {
         let found = (char::MIN..=char::MAX).filter(|c| has_control_character(c.encode_utf8(&mut [0; 4])));
         let ends_of_planes = (0..=16).flat_map(|plane| [plane << 16 | 0xFFFE, plane << 16 | 0xFFFF]);
         let expected = (0..=0x1F).chain(0x7F..=0x9F).chain(0xFDD0..=0xFDEF).chain(ends_of_planes);
@@ -51,9 +51,9 @@ mod tests {
     }
 
     #[test]
-    fn finds_them_at_every_position() {
+    fn finds_control_characters_at_every_position() {
         for c in ('\0'..='\u{100}').chain(['\u{FFFD}', '\u{FFFF}', '\u{10FFFF}']) {
-            let expected = has_any(c.encode_utf8(&mut [0; 4]));
+            let expected = scan_chars(c.encode_utf8(&mut [0; 4]));
             for (before, after) in (0..36).flat_map(|before| (0..20).map(move |after| (before, after))) {
                 let text = format!("{}{c}{}", " ".repeat(before), "~".repeat(after));
                 assert_eq!(has_control_character(&text), expected, "{text:?}");

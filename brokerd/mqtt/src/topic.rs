@@ -179,7 +179,7 @@ pub(crate) struct Scan {
 /// Reads eight bytes at a time, because topics are short and every PUBLISH needs a scan.
 pub(crate) fn scan(bytes: &[u8]) -> Scan {
     let (words, rest) = bytes.as_chunks::<8>();
-    let mut found = Found::default();
+    let mut found = WordScan::default();
     for &word in words {
         found.add(u64::from_le_bytes(word));
     }
@@ -195,13 +195,13 @@ pub(crate) fn scan(bytes: &[u8]) -> Scan {
 }
 
 #[derive(Default)]
-struct Found {
+struct WordScan {
     nul: u64,
     wildcard: u64,
     separators: u32,
 }
 
-impl Found {
+impl WordScan {
     fn add(&mut self, word: u64) {
         self.nul |= zero_bytes(word);
         // `#` and `+` differ only in bit 3. No other byte becomes `+` when this bit is set.

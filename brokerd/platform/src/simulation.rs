@@ -93,8 +93,8 @@ pub trait Machine {
 
 /// Runs `work` on a simulated machine.
 pub fn enter<T>(machine: Rc<dyn Machine>, work: impl FnOnce() -> T) -> T {
-    struct Leave;
-    impl Drop for Leave {
+    struct ExitGuard;
+    impl Drop for ExitGuard {
         fn drop(&mut self) {
             IS_ACTIVE.set(false);
             MACHINE.set(None);
@@ -102,7 +102,7 @@ pub fn enter<T>(machine: Rc<dyn Machine>, work: impl FnOnce() -> T) -> T {
     }
     IS_ACTIVE.set(true);
     MACHINE.set(Some(machine));
-    let _leave = Leave;
+    let _leave = ExitGuard;
     work()
 }
 

@@ -15,7 +15,7 @@ use crate::sink::{Shape, SinkKind, Sinks};
 use crate::template::{Purpose, Scope, Template};
 use crate::value::{Value, utf8};
 
-const FORMS: &str = "write \"TYPE:NAME\" for a bridge, or the function republish, console or reject";
+const SYNTAX_HINT: &str = "write \"TYPE:NAME\" for a bridge, or the function republish, console or reject";
 const ARGUMENTS: [&str; 7] =
     ["topic", "payload", "qos", "retain", "user_properties", "mqtt_properties", "direct_dispatch"];
 const PROPERTIES: [(&str, u8); 5] = [
@@ -28,7 +28,7 @@ const PROPERTIES: [(&str, u8); 5] = [
 const PAYLOAD_FORMAT: u8 = 0x01;
 const MESSAGE_EXPIRY: u8 = 0x02;
 /// Rules must not publish under these first levels.
-const RESERVED: [&str; 7] = ["$SYS", "$presence", "$rule", "$events", "$share", "$queue", "$exclusive"];
+const RESERVED_ROOTS: [&str; 7] = ["$SYS", "$presence", "$rule", "$events", "$share", "$queue", "$exclusive"];
 
 #[derive(Debug)]
 pub(crate) enum Action {
@@ -37,7 +37,7 @@ pub(crate) enum Action {
     Console,
     Reject,
     /// Replaces an action that this node cannot perform.
-    Impossible,
+    Unavailable,
 }
 
 #[derive(Debug)]
@@ -68,11 +68,11 @@ impl Action {
                     return Err(format!("has the key `{}`: move it into `args`", excerpt(other)));
                 }
                 let Some(Json::String(function)) = fields.get("function") else {
-                    return Err(format!("has no function: {FORMS}"));
+                    return Err(format!("has no function: {SYNTAX_HINT}"));
                 };
                 (function, fields.get("args").and_then(Json::as_object))
             }
-            _ => return Err(format!("is neither a text nor a table: {FORMS}")),
+            _ => return Err(format!("is neither a text nor a table: {SYNTAX_HINT}")),
         };
         match function.split_once(':') {
             None if function == "republish" => {
@@ -80,12 +80,12 @@ impl Action {
             }
             None if function == "console" => Ok(Self::Console),
             None if function == "reject" => Ok(Self::Reject),
-            None => Err(format!("`{}` is no action: {FORMS}", excerpt(function))),
-            Some((kind, name)) => Self::of_bridge(kind, name, query, sinks),
+            None => Err(format!("`{}` is no action: {SYNTAX_HINT}", excerpt(function))),
+            Some((kind, name)) => Self::parse_bridge(kind, name, query, sinks),
         }
     }
 
-    fn of_bridge(kind: &str, name: &str, query: &Query, sinks: &Sinks) -> Parsed<Self> {
+    fn parse_bridge(kind: &str, name: &str, query: &Query, sinks: &Sinks) -> Parsed<Self> {
         let sink = sinks.get(name).ok_or_else(|| unknown_bridge(name, sinks))?;
         if sink.kind == SinkKind::Mqtt {
             return Err(format!("`{name}` is a bridge to an MQTT broker: republish to a topic that it sends"));
@@ -169,21 +169,21 @@ impl Republish {
         Ok(())
     }
 
-    pub(crate) fn make(&self, scope: &Scope<'_, '_>, budget: &mut Budget) -> Result<Republished> {
+    pub(crate) fn build(&self, scope: &Scope<'_, '_>, budget: &mut Budget) -> Result<Republished> {
         let input = scope.fields.input;
-        let topic = self.topic.render(scope, budget).map_err(|failure| failure.within("topic"))?;
+        let topic = self.topic.render(scope, budget).map_err(|failure| failure.context("topic"))?;
         let topic = utf8(&topic)?;
-        check_topic(topic, self.topic.prefix(), &budget.limits).map_err(|failure| failure.within("topic"))?;
+        check_topic(topic, self.topic.prefix(), &budget.limits).map_err(|failure| failure.context("topic"))?;
         let mut payload = Vec::new();
         match (&self.payload, scope.payload(budget)?) {
-            (Some(template), _) => payload = template.render(scope, budget).map_err(|it| it.within("payload"))?,
+            (Some(template), _) => payload = template.render(scope, budget).map_err(|it| it.context("payload"))?,
             (None, Value::Missing) => json::write_object(scope.row, &mut payload, budget)?,
             (None, original) => json::write_plain(&original, &mut payload, budget)?,
         }
         let (mut properties, expires_in) = self.properties(scope, budget)?;
         scope.fields.inherit_marks(&payload, &mut properties, budget)?;
         let mut message = Message::new(topic, &properties, &payload);
-        let mut word = |template: &Option<Template>| text_of(template.as_ref(), scope, budget);
+        let mut word = |template: &Option<Template>| render_text(template.as_ref(), scope, budget);
         message.qos = match word(&self.qos)?.as_deref() {
             None => input.qos(),
             Some([digit @ b'0'..=b'2']) => Qos::from_bits(digit - b'0').unwrap_or_default(),
@@ -203,7 +203,7 @@ impl Republish {
         let (mut out, mut expires_in) = (Vec::new(), None);
         let wrong = || Failure::new("mqtt_properties or user_properties has a value that MQTT does not allow");
         for (identifier, template) in &self.properties {
-            let Some(text) = text_of(Some(template), scope, budget)? else { continue };
+            let Some(text) = render_text(Some(template), scope, budget)? else { continue };
             match *identifier {
                 PAYLOAD_FORMAT => out.extend([PAYLOAD_FORMAT, utf8(&text)?.parse().map_err(|_| wrong())?]),
                 MESSAGE_EXPIRY => expires_in = Some(utf8(&text)?.parse().map_err(|_| wrong())?),
@@ -215,7 +215,7 @@ impl Republish {
             let mut text = Vec::new();
             json::write_plain(&value, &mut text, budget)?;
             budget.step(1)?;
-            budget.build(name.len())?;
+            budget.allocate(name.len())?;
             if name.len().max(text.len()) > u16::MAX.into() {
                 return Err(wrong());
             }
@@ -225,7 +225,7 @@ impl Republish {
     }
 }
 
-fn text_of(template: Option<&Template>, scope: &Scope<'_, '_>, budget: &mut Budget) -> Result<Option<Vec<u8>>> {
+fn render_text(template: Option<&Template>, scope: &Scope<'_, '_>, budget: &mut Budget) -> Result<Option<Vec<u8>>> {
     let value = template.map(|template| template.value(scope, budget)).transpose()?.filter(|it| !it.is_missing());
     let mut text = Vec::new();
     value.map(|value| json::write_plain(&value, &mut text, budget).map(|()| text)).transpose()
@@ -252,7 +252,7 @@ pub(crate) fn check_topic(name: &str, fixed: &str, limits: &Limits) -> Result<()
     if fixed.len() <= first.len() && fixed != name {
         return Err(Failure::new("a placeholder is in a first level that begins with `$`: write that level out"));
     }
-    if RESERVED.contains(&first) {
+    if RESERVED_ROOTS.contains(&first) {
         return Err(Failure::new(format!("no rule may publish under {first}: choose another topic")));
     }
     match topic::parse_delayed(name) {

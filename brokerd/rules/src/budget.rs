@@ -5,13 +5,13 @@ use crate::error::{Failure, Result};
 /// The limit for one rule.
 pub const MAX_STEPS: usize = 100_000;
 /// The limit for all rules of a message together. The other clients of the worker wait meanwhile.
-const STEPS_OF_MESSAGE: usize = 180_000;
+const MAX_MESSAGE_STEPS: usize = 180_000;
 /// A separate limit for each message, for the values that are queued with outputs. Exceeding it loses no output.
-const STEPS_ASIDE: usize = 30_000;
+const MAX_SIDE_STEPS: usize = 30_000;
 /// Includes the routing, which the worker does later.
-pub(crate) const STEPS_OF_OUTPUT: usize = 16;
-pub(crate) const STEPS_OF_FAILURE: usize = 16;
-pub(crate) const BYTES_OF_STEP: usize = 64;
+pub(crate) const STEPS_PER_OUTPUT: usize = 16;
+pub(crate) const STEPS_PER_FAILURE: usize = 16;
+pub(crate) const BYTES_PER_STEP: usize = 64;
 
 /// The limits that the configuration of a node sets.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -29,57 +29,57 @@ impl Default for Limits {
 }
 
 #[derive(Clone, Copy, Default)]
-pub(crate) struct Amount {
+pub(crate) struct Cost {
     /// Counted in bytes read, so that fractions of a step add up.
     work: usize,
     /// The bytes that are allocated.
     bytes: usize,
 }
 
-impl Amount {
+impl Cost {
     pub(crate) const fn new(steps: usize, packets: usize, limits: Limits) -> Self {
-        Self { work: steps * BYTES_OF_STEP, bytes: limits.max_packet_size.saturating_mul(packets) }
+        Self { work: steps * BYTES_PER_STEP, bytes: limits.max_packet_size.saturating_mul(packets) }
     }
 
-    pub(crate) const fn of_message(limits: Limits) -> Self {
-        Self::new(STEPS_OF_MESSAGE, 8, limits)
+    pub(crate) const fn message_limit(limits: Limits) -> Self {
+        Self::new(MAX_MESSAGE_STEPS, 8, limits)
     }
 
-    pub(crate) const fn aside(limits: Limits) -> Self {
-        Self::new(STEPS_ASIDE, 4, limits)
+    pub(crate) const fn side_limit(limits: Limits) -> Self {
+        Self::new(MAX_SIDE_STEPS, 4, limits)
     }
 
     pub(crate) const fn steps(self) -> usize {
-        self.work / BYTES_OF_STEP
+        self.work / BYTES_PER_STEP
     }
 
-    fn with(self, other: Self, join: impl Fn(usize, usize) -> usize) -> Self {
+    fn combine(self, other: Self, join: impl Fn(usize, usize) -> usize) -> Self {
         Self { work: join(self.work, other.work), bytes: join(self.bytes, other.bytes) }
     }
 
     pub(crate) fn plus(self, other: Self) -> Self {
-        self.with(other, usize::saturating_add)
+        self.combine(other, usize::saturating_add)
     }
 
     pub(crate) fn minus(self, other: Self) -> Self {
-        self.with(other, usize::saturating_sub)
+        self.combine(other, usize::saturating_sub)
     }
 
     /// Half of the budget is reserved in equal shares, so that expensive rules cannot starve later ones. Returns the
     /// shares of `later` rules out of `all`.
     pub(crate) fn reserved(self, later: usize, all: usize) -> Self {
-        self.with(self, |whole, _| if later == 0 { 0 } else { whole / 2 / all * later })
+        self.combine(self, |whole, _| if later == 0 { 0 } else { whole / 2 / all * later })
     }
 }
 
 pub(crate) struct Budget {
     pub(crate) limits: Limits,
-    allowed: Amount,
-    used: Amount,
+    allowed: Cost,
+    used: Cost,
     /// What remains of the message's budget for [`Self::run_on_side`].
-    pub(crate) aside: Amount,
+    pub(crate) side_budget: Cost,
     /// How many random values were generated for the message.
-    pub(crate) draws: u64,
+    pub(crate) random_count: u64,
 }
 
 impl Budget {
@@ -87,38 +87,39 @@ impl Budget {
     pub(crate) const fn new(limits: Limits) -> Self {
         Self {
             limits,
-            allowed: Amount::new(MAX_STEPS, 4, limits),
-            used: Amount { work: 0, bytes: 0 },
-            aside: Amount::aside(limits),
-            draws: 0,
+            allowed: Cost::new(MAX_STEPS, 4, limits),
+            used: Cost { work: 0, bytes: 0 },
+            side_budget: Cost::side_limit(limits),
+            random_count: 0,
         }
     }
 
-    pub(crate) fn within(share: Amount, limits: Limits, draws: u64) -> Self {
+    pub(crate) fn with_share(share: Cost, limits: Limits, draws: u64) -> Self {
         let alone = Self::new(limits);
-        Self { allowed: alone.allowed.with(share, usize::min), draws, ..alone }
+        Self { allowed: alone.allowed.combine(share, usize::min), random_count: draws, ..alone }
     }
 
     /// Runs work on the side budget, so that it costs the rule nothing.
-    pub(crate) fn aside<T>(&mut self, work: impl FnOnce(&mut Self) -> Result<T>) -> Option<T> {
-        let mut part = (self.aside.work > 0).then(|| Self::within(self.aside, self.limits, self.draws))?;
+    pub(crate) fn run_on_side<T>(&mut self, work: impl FnOnce(&mut Self) -> Result<T>) -> Option<T> {
+        let mut part =
+            (self.side_budget.work > 0).then(|| Self::with_share(self.side_budget, self.limits, self.random_count))?;
         let result = work(&mut part);
-        self.aside = self.aside.minus(part.used());
+        self.side_budget = self.side_budget.minus(part.used());
         result.ok()
     }
 
     /// Runs work that the rule can do without. It may allocate `bytes`, and use an eighth of the remaining budget.
-    pub(crate) fn optional<T>(&mut self, bytes: usize, work: impl FnOnce(&mut Self) -> Result<T>) -> Option<T> {
-        let wanted = Amount { work: bytes.saturating_mul(8), bytes };
-        let share = self.allowed.minus(self.used).with(wanted, |left, wanted| wanted.min(left / 8));
-        let mut part = Self::within(share, self.limits, self.draws);
+    pub(crate) fn run_optional<T>(&mut self, bytes: usize, work: impl FnOnce(&mut Self) -> Result<T>) -> Option<T> {
+        let wanted = Cost { work: bytes.saturating_mul(8), bytes };
+        let share = self.allowed.minus(self.used).combine(wanted, |left, wanted| wanted.min(left / 8));
+        let mut part = Self::with_share(share, self.limits, self.random_count);
         let result = work(&mut part);
         self.used = self.used.plus(part.used());
         result.ok()
     }
 
-    pub(crate) fn used(&self) -> Amount {
-        self.used.with(self.allowed, usize::min)
+    pub(crate) fn used(&self) -> Cost {
+        self.used.combine(self.allowed, usize::min)
     }
 
     pub(crate) fn steps_left(&self) -> usize {
@@ -131,7 +132,7 @@ impl Budget {
 
     #[inline]
     pub(crate) fn step(&mut self, steps: usize) -> Result<()> {
-        self.read(steps.saturating_mul(BYTES_OF_STEP))
+        self.read(steps.saturating_mul(BYTES_PER_STEP))
     }
 
     /// Charges for reading. Call this before reading the bytes.
@@ -148,15 +149,15 @@ impl Budget {
 
     /// Charges for an allocation, before it happens. An oversized request leaves steps for the other rows.
     #[inline]
-    pub(crate) fn build(&mut self, bytes: usize) -> Result<()> {
-        let kept = self.keep(bytes);
+    pub(crate) fn allocate(&mut self, bytes: usize) -> Result<()> {
+        let kept = self.reserve_memory(bytes);
         let read = self.read(if kept.is_ok() { bytes } else { bytes.min(self.limits.max_packet_size) });
         kept.and(read)
     }
 
     /// Charges only for memory, without steps.
     #[inline]
-    pub(crate) fn keep(&mut self, bytes: usize) -> Result<()> {
+    pub(crate) fn reserve_memory(&mut self, bytes: usize) -> Result<()> {
         if bytes > self.allowed.bytes - self.used.bytes {
             return Err(exceeded(self.allowed.bytes, "bytes (a multiple of mqtt.max_packet_size)"));
         }
@@ -173,7 +174,7 @@ impl Budget {
     /// Charges for searching `entries` entries for a key. Call this beforehand.
     #[inline]
     pub(crate) fn look_up(&mut self, key: &[u8], entries: usize) -> Result<()> {
-        self.visit(entries.saturating_mul(1 + key.len() / BYTES_OF_STEP))
+        self.visit(entries.saturating_mul(1 + key.len() / BYTES_PER_STEP))
     }
 
     /// Checks UTF-8, and charges for the bytes if they are invalid. The caller charges for valid text.
@@ -182,9 +183,9 @@ impl Budget {
         crate::value::utf8(bytes).or_else(|failure| self.read(bytes.len()).and(Err(failure)))
     }
 
-    pub(crate) const fn draw(&mut self) -> u64 {
-        self.draws += 1;
-        self.draws
+    pub(crate) const fn next_random_index(&mut self) -> u64 {
+        self.random_count += 1;
+        self.random_count
     }
 }
 

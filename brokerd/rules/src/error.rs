@@ -5,26 +5,26 @@ use std::ops::Range;
 
 /// Why a rule is refused when it is saved.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Mistake {
+pub struct CompileError {
     /// The key of the rule or bridge that has the error, such as `sql` or `actions`.
     pub key: &'static str,
     /// The position, the reason and the remedy.
     pub why: String,
 }
 
-impl Mistake {
+impl CompileError {
     pub(crate) fn new(key: &'static str, why: impl Into<String>) -> Self {
         Self { key, why: why.into() }
     }
 }
 
-impl fmt::Display for Mistake {
+impl fmt::Display for CompileError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}: {}", self.key, self.why)
     }
 }
 
-impl std::error::Error for Mistake {}
+impl std::error::Error for CompileError {}
 
 /// Why a rule has failed for a message. It names types, but no values: logs and alarms must not show payloads.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -61,7 +61,7 @@ impl Failure {
     }
 
     #[cold]
-    pub(crate) fn within(self, place: impl fmt::Display) -> Self {
+    pub(crate) fn context(self, place: impl fmt::Display) -> Self {
         Self::new(format!("{place}: {self}"))
     }
 }

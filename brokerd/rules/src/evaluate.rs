@@ -6,7 +6,7 @@ use crate::functions::{Body, Call};
 use crate::input::Fields;
 use crate::json;
 use crate::operators::{are_equal, calculate, compare};
-use crate::query::{Column, Expr, Query, Step};
+use crate::query::{Column, Expr, PathStep, Query};
 use crate::value::{Entry, Text, Value, entries_of, put};
 
 pub(crate) struct Evaluation<'e, 'a> {
@@ -46,7 +46,7 @@ impl<'e, 'a> Evaluation<'e, 'a> {
         let array = self.fields.decoded(array, self.budget)?;
         let items = array.as_array().unwrap_or_default();
         if items.is_empty() {
-            self.explain(|_| format!("FOREACH has no element, because its value is {}", shown(&array)));
+            self.explain(|_| format!("FOREACH has no element, because its value is {}", preview(&array)));
         }
         for (item, number) in items.iter().zip(1_usize..) {
             self.budget.visit(8 + self.slots.len() - each.element)?;
@@ -56,7 +56,7 @@ impl<'e, 'a> Evaluation<'e, 'a> {
                 Ok(false) => continue,
                 passes => passes.and_then(|_| self.row()),
             };
-            take(row.map_err(|failure| failure.within(format_args!("element {number}"))), self.budget)?;
+            take(row.map_err(|failure| failure.context(format_args!("element {number}"))), self.budget)?;
         }
         Ok(())
     }
@@ -103,7 +103,7 @@ impl<'e, 'a> Evaluation<'e, 'a> {
         match self.value(expr)? {
             Value::Bool(value) => Ok(value),
             Value::Missing | Value::Null => Ok(false),
-            other => Err(other.is_not("a boolean in a condition")),
+            other => Err(other.type_error("a boolean in a condition")),
         }
     }
 
@@ -114,7 +114,7 @@ impl<'e, 'a> Evaluation<'e, 'a> {
             Expr::Null => Ok(Value::Null),
             Expr::Bool(value) => Ok(Value::Bool(*value)),
             Expr::Int(number) => Ok(Value::Int(*number)),
-            Expr::Wide(number) => Ok(Value::wide(*number)),
+            Expr::BigInt(number) => Ok(Value::from_i128(*number)),
             Expr::Float(number) => Ok(Value::Float(*number)),
             Expr::Text(text) => Ok(Value::from(&**text)),
             Expr::Field(name) => self.fields.get(name, self.budget),
@@ -126,8 +126,8 @@ impl<'e, 'a> Evaluation<'e, 'a> {
             Expr::Put { object, path, slot } => self.put(object, path, *slot),
             // As in EMQX, NOT is true only for the value false.
             Expr::Not(inner) => self.value(inner).map(|value| Value::Bool(matches!(value, Value::Bool(false)))),
-            Expr::And(parts) => self.any_is(false, parts).map(|has_false| Value::Bool(!has_false)),
-            Expr::Or(parts) => self.any_is(true, parts).map(Value::Bool),
+            Expr::And(parts) => self.any_equals(false, parts).map(|has_false| Value::Bool(!has_false)),
+            Expr::Or(parts) => self.any_equals(true, parts).map(Value::Bool),
             Expr::Compare(how, sides, span) => self.compare(*how, sides, span).map(Value::Bool),
             Expr::In(value, list, span) => self.is_in(value, list, span).map(Value::Bool),
             Expr::Calculate(first, rest, span) => self.calculate(first, rest, span),
@@ -142,7 +142,7 @@ impl<'e, 'a> Evaluation<'e, 'a> {
         exprs.iter().map(|expr| self.value(expr)).collect()
     }
 
-    fn any_is(&mut self, wanted: bool, parts: &'a [Expr]) -> Result<bool> {
+    fn any_equals(&mut self, wanted: bool, parts: &'a [Expr]) -> Result<bool> {
         for part in parts {
             if self.test(part)? == wanted {
                 return Ok(true);
@@ -151,19 +151,19 @@ impl<'e, 'a> Evaluation<'e, 'a> {
         Ok(false)
     }
 
-    fn path(&mut self, base: &'a Expr, steps: &'a [Step], span: &Span) -> Result<Value<'a>> {
+    fn path(&mut self, base: &'a Expr, steps: &'a [PathStep], span: &Span) -> Result<Value<'a>> {
         let mut value = self.value(base)?;
         self.budget.visit(steps.len())?;
         for step in steps {
             value = match step {
-                Step::Key(key) => self.fields.key(&value, key.as_bytes(), self.budget),
-                Step::Index(index) => {
+                PathStep::Key(key) => self.fields.key(&value, key.as_bytes(), self.budget),
+                PathStep::Index(index) => {
                     let index = self.value(index)?.as_int();
                     index.and_then(|index| Ok(element(&self.fields.decoded(value, self.budget)?, index)))
                 }
-                Step::Range(first, last) => self.range(value, *first, *last),
+                PathStep::Range(first, last) => self.range(value, *first, *last),
             }
-            .map_err(|failure| self.at(span, failure))?;
+            .map_err(|failure| self.with_span(span, failure))?;
         }
         Ok(value)
     }
@@ -171,7 +171,7 @@ impl<'e, 'a> Evaluation<'e, 'a> {
     fn range(&mut self, value: Value<'a>, first: i64, last: i64) -> Result<Value<'a>> {
         let value = self.fields.decoded(value, self.budget)?;
         let items = value.as_array()?;
-        let (first, last) = (place(items.len(), first), place(items.len(), last));
+        let (first, last) = (to_index(items.len(), first), to_index(items.len(), last));
         let range = first.zip(last).filter(|(first, last)| first <= last);
         let (first, last) = range.ok_or_else(|| Failure::new("the range ends before it begins"))?;
         let part = items.get(first..items.len().min(last + 1)).unwrap_or_default();
@@ -193,10 +193,10 @@ impl<'e, 'a> Evaluation<'e, 'a> {
 
     fn compare(&mut self, how: crate::operators::Comparison, sides: &'a [Expr; 2], span: &Span) -> Result<bool> {
         let (left, right) = (self.value(&sides[0])?, self.value(&sides[1])?);
-        let is_true = compare(how, &left, &right, self.budget).map_err(|failure| self.at(span, failure))?;
+        let is_true = compare(how, &left, &right, self.budget).map_err(|failure| self.with_span(span, failure))?;
         if !is_true {
             self.explain(|text| {
-                format!("`{}` is false for {} and {}", excerpt(&text[span.clone()]), shown(&left), shown(&right))
+                format!("`{}` is false for {} and {}", excerpt(&text[span.clone()]), preview(&left), preview(&right))
             });
         }
         Ok(is_true)
@@ -209,7 +209,7 @@ impl<'e, 'a> Evaluation<'e, 'a> {
                 return Ok(true);
             }
         }
-        self.explain(|text| format!("in `{}`, the list lacks {}", excerpt(&text[span.clone()]), shown(&value)));
+        self.explain(|text| format!("in `{}`, the list lacks {}", excerpt(&text[span.clone()]), preview(&value)));
         Ok(false)
     }
 
@@ -222,7 +222,7 @@ impl<'e, 'a> Evaluation<'e, 'a> {
         let mut result = self.value(first)?;
         for (how, next) in rest {
             let next = self.value(next)?;
-            result = calculate(*how, &result, &next, self.budget).map_err(|failure| self.at(span, failure))?;
+            result = calculate(*how, &result, &next, self.budget).map_err(|failure| self.with_span(span, failure))?;
         }
         Ok(result)
     }
@@ -255,12 +255,12 @@ impl<'e, 'a> Evaluation<'e, 'a> {
             (Body::Regex(body), Some(regex)) => body(&mut call, regex),
             (Body::Regex(_), None) => Err(Failure::new("the pattern is missing")),
         };
-        result.map_err(|failure| self.at(span, failure))
+        result.map_err(|failure| self.with_span(span, failure))
     }
 
     #[cold]
-    fn at(&self, span: &Span, failure: Failure) -> Failure {
-        failure.within(format_args!("`{}`", excerpt(&self.query.text[span.clone()])))
+    fn with_span(&self, span: &Span, failure: Failure) -> Failure {
+        failure.context(format_args!("`{}`", excerpt(&self.query.text[span.clone()])))
     }
 
     #[inline]
@@ -276,18 +276,18 @@ fn keys(path: &[Box<str>]) -> impl ExactSizeIterator<Item = Text<'_>> {
 }
 
 /// Converts a position that counts from 1, or from -1 for the last, to an index.
-fn place(length: usize, position: i64) -> Option<usize> {
+fn to_index(length: usize, position: i64) -> Option<usize> {
     let distance = usize::try_from(position.unsigned_abs()).ok()?;
     if position < 0 { length.checked_sub(distance) } else { distance.checked_sub(1) }
 }
 
 pub(crate) fn element<'a>(array: &Value<'a>, position: i64) -> Value<'a> {
     let Value::Array(items) = array else { return Value::Missing };
-    place(items.len(), position).and_then(|place| items.get(place)).cloned().unwrap_or_default()
+    to_index(items.len(), position).and_then(|place| items.get(place)).cloned().unwrap_or_default()
 }
 
 /// A short text of a value, for the report of a rule test.
-fn shown(value: &Value<'_>) -> String {
+fn preview(value: &Value<'_>) -> String {
     let mut budget = Budget::new(crate::Limits { max_packet_size: 1024, ..Default::default() });
     let mut text = Vec::new();
     match json::write(value, &mut text, &mut budget) {

@@ -9,13 +9,13 @@ use mqtt::{Message, Qos};
 
 use crate::budget::Budget;
 use crate::error::{Failure, Result};
-use crate::json::{self, NotRead};
+use crate::json::{self, ParseError};
 use crate::payload::{Outline, Payload};
 use crate::source::Event;
 use crate::value::{Entry, Text, Value, find};
 
 /// The fields of `*` for a message.
-const OF_MESSAGE: [&str; 15] = [
+const MESSAGE_FIELDS: [&str; 15] = [
     "id",
     "clientid",
     "username",
@@ -33,8 +33,8 @@ const OF_MESSAGE: [&str; 15] = [
     "event",
 ];
 /// Further fields of a message that a bridge has fetched.
-const OF_BRIDGE: [&str; 3] = ["retain", "dup", "message_received_at"];
-const OF_EVENTS: [&str; 9] = [
+const BRIDGE_FIELDS: [&str; 3] = ["retain", "dup", "message_received_at"];
+const EVENT_FIELDS: [&str; 9] = [
     "proto_name",
     "proto_ver",
     "connected_at",
@@ -47,7 +47,7 @@ const OF_EVENTS: [&str; 9] = [
 ];
 
 /// The error message for a field that only EMQX has.
-pub(crate) fn field_of_emqx(name: &str) -> Option<String> {
+pub(crate) fn emqx_only_field(name: &str) -> Option<String> {
     let names = ["sockname", "mountpoint", "receive_maximum", "metadata", "headers"];
     let is_of_emqx =
         names.contains(&name) || matches!(name.strip_suffix("_props"), Some("conn" | "disconn" | "sub" | "unsub"));
@@ -55,7 +55,7 @@ pub(crate) fn field_of_emqx(name: &str) -> Option<String> {
 }
 
 pub(crate) fn field_names() -> impl Iterator<Item = &'static str> {
-    OF_MESSAGE.into_iter().chain(OF_BRIDGE).chain(OF_EVENTS)
+    MESSAGE_FIELDS.into_iter().chain(BRIDGE_FIELDS).chain(EVENT_FIELDS)
 }
 
 /// A message and its publisher.
@@ -140,7 +140,7 @@ impl<'a> Input<'a> {
     pub(crate) fn bridge(self) -> Option<&'a str> {
         match self {
             Self::Message(publication) => publication.bridge,
-            Self::Context(context) => context.text("event")?.strip_prefix(crate::source::BRIDGES),
+            Self::Context(context) => context.text("event")?.strip_prefix(crate::source::BRIDGE_PREFIX),
         }
     }
 
@@ -220,7 +220,7 @@ impl<'a> Fields<'a> {
             (Input::Context(context), _) => context.fields.get(name).map_or(Ok(Value::Missing), from_json),
             (Input::Message(_), "clientid") if let Some(rule) = self.republisher => Ok(rule.into()),
             (Input::Message(_), "username") if self.republisher.is_some() => Ok(Value::Missing),
-            (Input::Message(publication), _) => of_message(publication, name, budget),
+            (Input::Message(publication), _) => message_field(publication, name, budget),
         }
     }
 
@@ -244,7 +244,9 @@ impl<'a> Fields<'a> {
     /// The fields of `*`.
     pub(crate) fn all(&self, budget: &mut Budget) -> Result<Vec<Entry<'a>>> {
         let names: Vec<&'a str> = match self.input {
-            Input::Message(it) => OF_MESSAGE.into_iter().chain(it.bridge.into_iter().flat_map(|_| OF_BRIDGE)).collect(),
+            Input::Message(it) => {
+                MESSAGE_FIELDS.into_iter().chain(it.bridge.into_iter().flat_map(|_| BRIDGE_FIELDS)).collect()
+            }
             Input::Context(context) => {
                 let has_only_bytes = context.payload.is_some() && !context.fields.contains_key("payload");
                 context.fields.keys().map(String::as_str).chain(has_only_bytes.then_some("payload")).collect()
@@ -255,7 +257,7 @@ impl<'a> Fields<'a> {
     }
 
     /// Reads a text as JSON. The payload is read only once.
-    pub(crate) fn parse(&self, text: &Text<'a>, budget: &mut Budget) -> Result<Value<'a>, NotRead> {
+    pub(crate) fn parse(&self, text: &Text<'a>, budget: &mut Budget) -> Result<Value<'a>, ParseError> {
         match self.as_payload(text) {
             Some(payload) => payload.whole.value(budget),
             None => json::parse(text, budget),
@@ -283,7 +285,7 @@ impl<'a> Fields<'a> {
         let Some(payload) = &self.payload else { return Ok(Value::Missing) };
         match payload.outline(budget)? {
             Some(Outline::Object(_)) => Ok(Value::Text(Text::Borrowed(payload.whole.text))),
-            _ => payload.whole.value(budget).map_err(|why| why.failure().within("cannot read the payload")),
+            _ => payload.whole.value(budget).map_err(|why| why.failure().context("cannot read the payload")),
         }
     }
 
@@ -297,7 +299,7 @@ impl<'a> Fields<'a> {
             Value::Text(text) if let Some(Outline::Object(members)) = self.outline(text, budget)? => {
                 budget.look_up(key, members.len())?;
                 let member = members.iter().rfind(|(name, _)| name.as_bytes() == key);
-                member.map_or(Ok(Value::Missing), |(_, member)| member.value(budget).map_err(NotRead::failure))
+                member.map_or(Ok(Value::Missing), |(_, member)| member.value(budget).map_err(ParseError::failure))
             }
             Value::Text(text) => match json::or_missing(self.parse(text, budget))? {
                 object @ Value::Object(_) => self.key(&object, key, budget),
@@ -313,7 +315,7 @@ impl<'a> Fields<'a> {
     }
 }
 
-fn of_message<'a>(publication: &Publication<'a>, name: &str, budget: &mut Budget) -> Result<Value<'a>> {
+fn message_field<'a>(publication: &Publication<'a>, name: &str, budget: &mut Budget) -> Result<Value<'a>> {
     let Publication { message, publisher, ip, port, bridge, .. } = *publication;
     let text = |text: Option<&'a str>| text.map_or(Value::Missing, Value::from);
     let time = || Value::Int(publication.at.cast_signed());
@@ -329,7 +331,7 @@ fn of_message<'a>(publication: &Publication<'a>, name: &str, budget: &mut Budget
         ("peerhost", Some(ip)) => Value::copied(ip.to_string()),
         ("peername", Some(ip)) => Value::copied(port.map_or_else(|| ip.to_string(), |port| format!("{ip}:{port}"))),
         ("event", _) => match bridge {
-            Some(bridge) => Value::copied(format!("{}{bridge}", crate::source::BRIDGES)),
+            Some(bridge) => Value::copied(format!("{}{bridge}", crate::source::BRIDGE_PREFIX)),
             None => "message.publish".into(),
         },
         ("flags", _) => {
@@ -379,7 +381,7 @@ fn from_json(json: &serde_json::Value) -> Result<Value<'_>, Failure> {
         Json::Null => Ok(Value::Null),
         Json::Bool(value) => Ok(Value::Bool(*value)),
         Json::Number(it) => {
-            it.as_i128().map_or_else(|| Value::float(it.as_f64().unwrap_or(0.0)), |it| Ok(Value::wide(it)))
+            it.as_i128().map_or_else(|| Value::float(it.as_f64().unwrap_or(0.0)), |it| Ok(Value::from_i128(it)))
         }
         Json::String(text) => Ok(text.as_str().into()),
         Json::Array(items) => Value::array(items.iter().map(from_json).collect::<Result<_>>()?),

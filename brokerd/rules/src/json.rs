@@ -6,9 +6,9 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use serde::de::{self, DeserializeSeed, IgnoredAny, MapAccess, SeqAccess, Visitor};
 
-use crate::budget::{Budget, STEPS_OF_FAILURE};
+use crate::budget::{Budget, STEPS_PER_FAILURE};
 use crate::error::{Failure, Result};
-use crate::number::{Digits, survives_as_float};
+use crate::number::{DigitScanner, survives_as_float};
 use crate::value::{Entry, MAX_DEPTH, Text, Value};
 
 /// Up to this size, comparing all keys of an object is faster than sorting them.
@@ -16,35 +16,35 @@ const SMALL_OBJECT: usize = 32;
 
 /// Why a text could not be parsed.
 #[derive(Clone)]
-pub(crate) enum NotRead {
+pub(crate) enum ParseError {
     Malformed(Failure),
     /// The text exceeds a limit, but may be valid JSON.
     BeyondLimit(Failure),
 }
 
-impl NotRead {
+impl ParseError {
     pub(crate) fn failure(self) -> Failure {
         let (Self::Malformed(failure) | Self::BeyondLimit(failure)) = self;
         failure
     }
 }
 
-pub(crate) fn parse<'a>(text: &Text<'a>, budget: &mut Budget) -> Result<Value<'a>, NotRead> {
-    let too_large = || NotRead::BeyondLimit(Failure::new("the JSON is too large for the limit of steps"));
+pub(crate) fn parse<'a>(text: &Text<'a>, budget: &mut Budget) -> Result<Value<'a>, ParseError> {
+    let too_large = || ParseError::BeyondLimit(Failure::new("the JSON is too large for the limit of steps"));
     budget.step(1).and_then(|()| budget.read(text.len())).map_err(|_| too_large())?;
-    let mut progress = Progress { budget, is_too_deep: false };
+    let mut progress = ParseState { budget, is_too_deep: false };
     let read = match text {
         Text::Borrowed(bytes) => read(bytes, &mut progress, Text::Borrowed),
         Text::Shared(bytes) => read(bytes, &mut progress, |bytes| Text::Shared(bytes.into())),
     };
     if read.is_err() {
-        progress.budget.step(STEPS_OF_FAILURE / 2).map_err(|_| too_large())?;
+        progress.budget.step(STEPS_PER_FAILURE / 2).map_err(|_| too_large())?;
     }
     read.map_err(|error| match progress {
-        Progress { is_too_deep: true, .. } => {
-            NotRead::BeyondLimit(Failure::new(format!("the JSON is nested more than {MAX_DEPTH} levels deep")))
+        ParseState { is_too_deep: true, .. } => {
+            ParseError::BeyondLimit(Failure::new(format!("the JSON is nested more than {MAX_DEPTH} levels deep")))
         }
-        _ => NotRead::Malformed(Failure::new(format!("it is not JSON: {error}"))),
+        _ => ParseError::Malformed(Failure::new(format!("it is not JSON: {error}"))),
     })
 }
 
@@ -53,10 +53,10 @@ pub(crate) fn try_parse<'a>(text: &Text<'a>, budget: &mut Budget) -> Result<Valu
     or_missing(parse(text, budget))
 }
 
-pub(crate) fn or_missing(read: Result<Value<'_>, NotRead>) -> Result<Value<'_>> {
+pub(crate) fn or_missing(read: Result<Value<'_>, ParseError>) -> Result<Value<'_>> {
     match read {
-        Err(NotRead::Malformed(_)) => Ok(Value::Missing),
-        read => read.map_err(NotRead::failure),
+        Err(ParseError::Malformed(_)) => Ok(Value::Missing),
+        read => read.map_err(ParseError::failure),
     }
 }
 
@@ -69,58 +69,58 @@ pub(crate) fn without_padding(text: &str) -> &str {
     text.strip_prefix('\u{feff}').unwrap_or(text).trim_end_matches('\0')
 }
 
-struct Progress<'b> {
+struct ParseState<'b> {
     budget: &'b mut Budget,
     is_too_deep: bool,
 }
 
 fn read<'de, 'a>(
     bytes: &'de [u8],
-    progress: &mut Progress<'_>,
+    progress: &mut ParseState<'_>,
     keep: fn(&'de [u8]) -> Text<'a>,
 ) -> serde_json::Result<Value<'a>> {
     // One check of all bytes is faster than one for each string.
     let text = std::str::from_utf8(bytes).map_err(|_| <serde_json::Error as de::Error>::custom("invalid UTF-8"))?;
     let text = without_padding(text);
-    let digits = &mut Digits::new(text.as_bytes());
+    let digits = &mut DigitScanner::new(text.as_bytes());
     let mut reader = serde_json::Deserializer::from_str(text);
-    let value = Reading { progress, digits, keep, depth: 0 }.deserialize(&mut reader)?;
+    let value = ValueVisitor { progress, digits, to_text: keep, depth: 0 }.deserialize(&mut reader)?;
     reader.end().map(|()| value)
 }
 
-struct Reading<'p, 'b, 'de, 'a> {
-    progress: &'p mut Progress<'b>,
-    digits: &'p mut Digits<'de>,
-    keep: fn(&'de [u8]) -> Text<'a>,
+struct ValueVisitor<'p, 'b, 'de, 'a> {
+    progress: &'p mut ParseState<'b>,
+    digits: &'p mut DigitScanner<'de>,
+    to_text: fn(&'de [u8]) -> Text<'a>,
     depth: u8,
 }
 
-impl<'b, 'de, 'a> Reading<'_, 'b, 'de, 'a> {
-    fn inner(&mut self) -> Reading<'_, 'b, 'de, 'a> {
-        Reading { progress: self.progress, digits: self.digits, keep: self.keep, depth: self.depth + 1 }
+impl<'b, 'de, 'a> ValueVisitor<'_, 'b, 'de, 'a> {
+    fn inner(&mut self) -> ValueVisitor<'_, 'b, 'de, 'a> {
+        ValueVisitor { progress: self.progress, digits: self.digits, to_text: self.to_text, depth: self.depth + 1 }
     }
 
     fn enter<E: de::Error>(&mut self) -> Result<(), E> {
         self.progress.is_too_deep = self.depth >= MAX_DEPTH;
-        if self.progress.is_too_deep { Err(E::custom("too deep")) } else { self.count(8) }
+        if self.progress.is_too_deep { Err(E::custom("too deep")) } else { self.charge(8) }
     }
 
     /// Eight elements cost one step, like an allocation.
-    fn count<E: de::Error>(&mut self, elements: usize) -> Result<(), E> {
+    fn charge<E: de::Error>(&mut self, elements: usize) -> Result<(), E> {
         self.progress.budget.visit(elements).map_err(E::custom)
     }
 }
 
-impl<'de, 'a> DeserializeSeed<'de> for Reading<'_, '_, 'de, 'a> {
+impl<'de, 'a> DeserializeSeed<'de> for ValueVisitor<'_, '_, 'de, 'a> {
     type Value = Value<'a>;
 
     fn deserialize<D: de::Deserializer<'de>>(mut self, reader: D) -> Result<Value<'a>, D::Error> {
-        self.count(2)?;
+        self.charge(2)?;
         reader.deserialize_any(self)
     }
 }
 
-impl<'de, 'a> Visitor<'de> for Reading<'_, '_, 'de, 'a> {
+impl<'de, 'a> Visitor<'de> for ValueVisitor<'_, '_, 'de, 'a> {
     type Value = Value<'a>;
 
     fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -150,19 +150,19 @@ impl<'de, 'a> Visitor<'de> for Reading<'_, '_, 'de, 'a> {
     fn visit_f64<E: de::Error>(mut self, number: f64) -> Result<Value<'a>, E> {
         let digits = self.digits.take();
         if survives_as_float(digits) {
-            return self.count(2).map(|()| Value::Float(number));
+            return self.charge(2).map(|()| Value::Float(number));
         }
         // More digits than 64 bits hold can need slow arithmetic.
-        self.count(if digits.len() > 21 { 2 * digits.len() } else { 8 })
-            .map(|()| Value::exact((self.keep)(digits), number))
+        self.charge(if digits.len() > 21 { 2 * digits.len() } else { 8 })
+            .map(|()| Value::exact((self.to_text)(digits), number))
     }
 
     fn visit_borrowed_str<E>(self, text: &'de str) -> Result<Value<'a>, E> {
-        Ok(Value::Text((self.keep)(text.as_bytes())))
+        Ok(Value::Text((self.to_text)(text.as_bytes())))
     }
 
     fn visit_str<E: de::Error>(mut self, text: &str) -> Result<Value<'a>, E> {
-        self.count(4 + text.len() / 4).map(|()| Value::copied(text))
+        self.charge(4 + text.len() / 4).map(|()| Value::copied(text))
     }
 
     fn visit_seq<A: SeqAccess<'de>>(mut self, mut access: A) -> Result<Value<'a>, A::Error> {
@@ -180,7 +180,7 @@ impl<'de, 'a> Visitor<'de> for Reading<'_, '_, 'de, 'a> {
         while let Some(Value::Text(key)) = access.next_key_seed(self.inner())? {
             entries.push((key, access.next_value_seed(self.inner())?));
         }
-        self.count(entries.len() * (entries.len() / 8).min(20))?;
+        self.charge(entries.len() * (entries.len() / 8).min(20))?;
         Value::object(without_repeated_keys(entries)).map_err(de::Error::custom)
     }
 }
@@ -201,11 +201,11 @@ pub(crate) fn write(value: &Value<'_>, out: &mut Vec<u8>, budget: &mut Budget) -
     match value {
         Value::Text(text) => return write_string(budget.utf8(text)?, out, budget),
         Value::Exact(number) => {
-            return budget.build(number.digits.len()).map(|()| out.extend_from_slice(&number.digits));
+            return budget.allocate(number.digits.len()).map(|()| out.extend_from_slice(&number.digits));
         }
         Value::Object(entries) => return write_object(entries, out, budget),
         Value::Array(items) => {
-            budget.build(2 + items.len())?;
+            budget.allocate(2 + items.len())?;
             budget.visit(items.len() * 2)?;
             out.push(b'[');
             for (at, item) in items.iter().enumerate() {
@@ -226,11 +226,11 @@ pub(crate) fn write(value: &Value<'_>, out: &mut Vec<u8>, budget: &mut Budget) -
         Value::Float(number) => serde_json::to_writer(&mut *out, number),
         _ => serde_json::to_writer(&mut *out, &()),
     };
-    budget.build(out.len() - before)
+    budget.allocate(out.len() - before)
 }
 
 pub(crate) fn write_object(entries: &[Entry<'_>], out: &mut Vec<u8>, budget: &mut Budget) -> Result<()> {
-    budget.build(2 + 2 * entries.len())?;
+    budget.allocate(2 + 2 * entries.len())?;
     budget.visit(entries.len() * 4)?;
     out.push(b'{');
     for (at, (key, value)) in entries.iter().enumerate() {
@@ -259,17 +259,17 @@ pub(crate) fn write_object(entries: &[Entry<'_>], out: &mut Vec<u8>, budget: &mu
 }
 
 pub(crate) fn write_string(text: &str, out: &mut Vec<u8>, budget: &mut Budget) -> Result<()> {
-    budget.build(text.len())?;
+    budget.allocate(text.len())?;
     let least = out.len() + text.len();
     let _ = serde_json::to_writer(&mut *out, text); // writing to a vector cannot fail
     budget.scan(out.len() - least)?;
-    budget.build(out.len() - least)
+    budget.allocate(out.len() - least)
 }
 
 /// Text stays as it is, and other values become JSON.
 pub(crate) fn write_plain(value: &Value<'_>, out: &mut Vec<u8>, budget: &mut Budget) -> Result<()> {
     let Value::Text(text) = value else { return write(value, out, budget) };
-    budget.build(text.len())?;
+    budget.allocate(text.len())?;
     out.extend_from_slice(text);
     Ok(())
 }

@@ -30,7 +30,7 @@ mod value;
 
 pub use budget::{Limits, MAX_STEPS};
 pub use definition::{Definition, Example};
-pub use error::{Failure, Mistake};
+pub use error::{CompileError, Failure};
 pub use input::{Context, Input, Publication};
 pub use report::{Report, ShownOutput};
 pub use rule::{Destination, Output, Rule};

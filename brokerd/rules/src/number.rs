@@ -23,7 +23,7 @@ impl<'a> Value<'a> {
         Self::Exact(Rc::new(Exact { digits, nearest, is_integer }))
     }
 
-    pub(crate) fn wide(number: i128) -> Self {
+    pub(crate) fn from_i128(number: i128) -> Self {
         let exact = |_| Self::exact(Text::Shared(number.to_string().as_bytes().into()), number as f64);
         i64::try_from(number).map_or_else(exact, Self::Int)
     }
@@ -32,7 +32,7 @@ impl<'a> Value<'a> {
     pub(crate) fn parse_number(text: &[u8]) -> Option<Self> {
         let text = std::str::from_utf8(text).ok()?;
         let is_float = |number: &f64| number.is_finite();
-        text.parse().ok().map(Self::wide).or_else(|| text.parse().ok().filter(is_float).map(Self::Float))
+        text.parse().ok().map(Self::from_i128).or_else(|| text.parse().ok().filter(is_float).map(Self::Float))
     }
 
     pub(crate) const fn is_number(&self) -> bool {
@@ -47,7 +47,7 @@ impl<'a> Value<'a> {
         self.is_number() && !self.is_integer()
     }
 
-    pub(crate) fn as_wide(&self) -> Result<i128> {
+    pub(crate) fn as_i128(&self) -> Result<i128> {
         match self {
             Self::Exact(number) if number.is_integer => {
                 crate::value::utf8(&number.digits)?.parse().map_err(|_| overflow())
@@ -84,13 +84,13 @@ pub(crate) fn survives_as_float(digits: &[u8]) -> bool {
 
 /// Follows `serde_json` through a text to find the original digits of a number, which it does not expose. Its feature
 /// `arbitrary_precision` would affect all JSON in the program.
-pub(crate) struct Digits<'t> {
+pub(crate) struct DigitScanner<'t> {
     rest: &'t [u8],
     /// The numbers in `rest` that come before the next wanted one.
     skipped: usize,
 }
 
-impl<'t> Digits<'t> {
+impl<'t> DigitScanner<'t> {
     pub(crate) const fn new(json: &'t [u8]) -> Self {
         Self { rest: json, skipped: 0 }
     }

@@ -100,15 +100,15 @@ pub(crate) fn calculate<'a>(
     let whole = match (how, left, right) {
         (Add, Value::Text(_), _) | (Add, _, Value::Text(_)) => return concat([left, right], budget),
         (Divide | Div | Mod, _, _) if right.as_float()? == 0.0 => return Err(Failure::new("division by zero")),
-        (Div, ..) => left.as_wide()?.checked_div(right.as_wide()?),
-        (Mod, ..) => left.as_wide()?.checked_rem(right.as_wide()?),
-        (Add, ..) if are_integers => left.as_wide()?.checked_add(right.as_wide()?),
-        (Subtract, ..) if are_integers => left.as_wide()?.checked_sub(right.as_wide()?),
-        (Multiply, ..) if are_integers => left.as_wide()?.checked_mul(right.as_wide()?),
+        (Div, ..) => left.as_i128()?.checked_div(right.as_i128()?),
+        (Mod, ..) => left.as_i128()?.checked_rem(right.as_i128()?),
+        (Add, ..) if are_integers => left.as_i128()?.checked_add(right.as_i128()?),
+        (Subtract, ..) if are_integers => left.as_i128()?.checked_sub(right.as_i128()?),
+        (Multiply, ..) if are_integers => left.as_i128()?.checked_mul(right.as_i128()?),
         (Add, ..) => return Value::float(left.as_float()? + right.as_float()?),
         (Subtract, ..) => return Value::float(left.as_float()? - right.as_float()?),
         (Multiply, ..) => return Value::float(left.as_float()? * right.as_float()?),
         (Divide, ..) => return Value::float(left.as_float()? / right.as_float()?),
     };
-    whole.map(Value::wide).ok_or_else(overflow)
+    whole.map(Value::from_i128).ok_or_else(overflow)
 }

@@ -4,11 +4,11 @@ mod expression;
 
 use crate::error::{excerpt, suggestion};
 use crate::input::field_names;
-use crate::query::{Column, Each, Expr, Query, Step};
+use crate::query::{Column, Expr, ForEach, PathStep, Query};
 use crate::scanner::{Parsed, Scanner};
 use crate::source::Source;
 
-const MAX_TEXT: usize = 16 << 10;
+const MAX_SQL_LEN: usize = 16 << 10;
 const MAX_NESTING: usize = 32;
 /// The nesting of an expression, together with that of the fields that it uses. The evaluator recurses this deep.
 const MAX_HEIGHT: usize = 64;
@@ -36,8 +36,8 @@ struct Field {
 }
 
 pub(crate) fn parse(text: &str) -> Parsed<Query> {
-    if text.len() > MAX_TEXT {
-        return Err(format!("has {} bytes, but at most {MAX_TEXT} are allowed: split the rule", text.len()));
+    if text.len() > MAX_SQL_LEN {
+        return Err(format!("has {} bytes, but at most {MAX_SQL_LEN} are allowed: split the rule", text.len()));
     }
     let scanner = Scanner::new(text, 0);
     let mut parser = Parser { scanner, slots: vec![], heights: vec![], scope: vec![], nesting: 0, height: 0 };
@@ -45,13 +45,13 @@ pub(crate) fn parse(text: &str) -> Parsed<Query> {
     if parser.scanner.keyword("SELECT") {
         parser.columns(&mut query)?;
     } else if parser.scanner.keyword("FOREACH") {
-        parser.each(&mut query)?;
+        parser.foreach(&mut query)?;
     } else {
         return Err(parser.scanner.expected("SELECT or FOREACH"));
     }
     query.sources = parser.sources()?;
     query.condition = parser.condition("WHERE")?;
-    parser.scanner.sign(";");
+    parser.scanner.symbol(";");
     if !parser.scanner.rest().is_empty() {
         return Err(parser.unexpected(if query.condition.is_some() {
             "AND, OR or the end"
@@ -85,10 +85,10 @@ impl Parser<'_> {
         }
         let mut sources = Vec::new();
         loop {
-            let (at, text) = (self.scanner.at(), self.scanner.any_quoted()?);
+            let (at, text) = (self.scanner.offset(), self.scanner.any_quoted()?);
             let text = text.ok_or_else(|| self.scanner.expected("a topic filter in quotes, as in \"sensors/#\""))?;
-            sources.extend(Source::parse(&text).map_err(|why| self.scanner.wrong(at, why))?);
-            if !self.scanner.sign(",") {
+            sources.extend(Source::parse(&text).map_err(|why| self.scanner.error_at(at, why))?);
+            if !self.scanner.symbol(",") {
                 return Ok(sources);
             }
         }
@@ -96,7 +96,7 @@ impl Parser<'_> {
 
     fn field(&mut self) -> Parsed<Field> {
         self.height = 0;
-        let (at, root) = (self.scanner.at(), self.scanner.clone().key().ok());
+        let (at, root) = (self.scanner.offset(), self.scanner.clone().key().ok());
         let expr = self.expression()?;
         let mut alias = None;
         if self.scanner.keyword("AS") {
@@ -138,17 +138,17 @@ impl Parser<'_> {
     /// The fields after SELECT or DO.
     fn columns(&mut self, query: &mut Query) -> Parsed<()> {
         loop {
-            if self.scanner.sign("*") {
+            if self.scanner.symbol("*") {
                 self.all_columns(query)?;
             } else {
                 let Field { at, expr, alias, root } = self.field()?;
                 let path = alias.clone().or_else(|| path_of(root?, &expr));
-                let unnamed = || self.scanner.wrong(at, "this expression has no name: add AS and a name");
+                let unnamed = || self.scanner.error_at(at, "this expression has no name: add AS and a name");
                 let path = path.ok_or_else(unnamed)?;
                 query.aliases.extend(alias.as_ref().map(|alias| alias[0].clone()));
                 query.columns.push(Column::Slot { path, slot: self.bind(expr, alias.as_deref()) });
             }
-            if !self.scanner.sign(",") {
+            if !self.scanner.symbol(",") {
                 return Ok(());
             }
         }
@@ -158,7 +158,7 @@ impl Parser<'_> {
     fn all_columns(&mut self, query: &mut Query) -> Parsed<()> {
         let at = self.scanner.end;
         if query.columns.iter().any(|column| matches!(column, Column::All)) {
-            return Err(self.scanner.wrong(at - 1, "`*` is here twice: remove one"));
+            return Err(self.scanner.error_at(at - 1, "`*` is here twice: remove one"));
         }
         query.columns.push(Column::All);
         for (place, (name, slot)) in self.scope.iter().enumerate() {
@@ -173,16 +173,16 @@ impl Parser<'_> {
         Ok(())
     }
 
-    fn each(&mut self, query: &mut Query) -> Parsed<()> {
+    fn foreach(&mut self, query: &mut Query) -> Parsed<()> {
         let mut last = self.field()?;
-        while self.scanner.sign(",") {
+        while self.scanner.symbol(",") {
             self.bind(last.expr, last.alias.as_deref());
             last = self.field()?;
         }
         let name = match last.alias.as_deref() {
             None => "item".into(),
             Some([name]) => name.clone(),
-            Some(_) => return Err(self.scanner.wrong(last.at, "the name of the element has a dot: remove it")),
+            Some(_) => return Err(self.scanner.error_at(last.at, "the name of the element has a dot: remove it")),
         };
         let expr = if matches!(last.expr, Expr::Field("payload")) { Expr::Payload } else { last.expr };
         let array = self.bind(expr, last.alias.as_deref());
@@ -190,7 +190,7 @@ impl Parser<'_> {
         self.scope.push((name, element));
         if self.scanner.keyword("DO") { self.columns(query) } else { self.all_columns(query) }?;
         self.scope.truncate(outer + 1);
-        query.each = Some(Each { array, element, condition: self.condition("INCASE")? });
+        query.each = Some(ForEach { array, element, condition: self.condition("INCASE")? });
         self.scope.truncate(outer);
         Ok(())
     }
@@ -202,12 +202,14 @@ impl Parser<'_> {
 
     fn resolve(&mut self, name: &str, at: usize, remedy: &str) -> Parsed<Expr> {
         let Some(found) = self.find(name) else {
-            if let Some(why) = crate::input::field_of_emqx(name) {
-                return Err(self.scanner.wrong(at, why));
+            if let Some(why) = crate::input::emqx_only_field(name) {
+                return Err(self.scanner.error_at(at, why));
             }
             let known = self.scope.iter().map(|(name, _)| &**name).chain(field_names().map(|name| name as &str));
             let (shown, remedy) = (excerpt(name), suggestion(name, known, remedy));
-            return Err(self.scanner.wrong(at, format_args!("`{shown}` is no field of a message or event: {remedy}")));
+            return Err(self
+                .scanner
+                .error_at(at, format_args!("`{shown}` is no field of a message or event: {remedy}")));
         };
         if let Expr::Slot(slot) = found {
             self.height = self.height.max(self.nesting + self.heights[slot]);
@@ -217,7 +219,7 @@ impl Parser<'_> {
 
     fn nested<T>(&mut self, parse: impl FnOnce(&mut Self) -> Parsed<T>) -> Parsed<T> {
         if self.nesting == MAX_NESTING {
-            return Err(self.too_deep(self.scanner.at()));
+            return Err(self.too_deep(self.scanner.offset()));
         }
         self.nesting += 1;
         self.height = self.height.max(self.nesting);
@@ -228,7 +230,7 @@ impl Parser<'_> {
 
     fn too_deep(&self, at: usize) -> String {
         let why = format!("more than {MAX_NESTING} levels, or {MAX_HEIGHT} with the fields that it uses");
-        self.scanner.wrong(at, format_args!("this is nested too deeply, {why}: simplify it"))
+        self.scanner.error_at(at, format_args!("this is nested too deeply, {why}: simplify it"))
     }
 }
 
@@ -237,11 +239,11 @@ fn path_of(root: Box<str>, expr: &Expr) -> Option<Vec<Box<str>>> {
     let is_name = |expr: &Expr| matches!(expr, Expr::Field(_) | Expr::Slot(_) | Expr::Payload);
     let steps = match expr {
         Expr::Path(base, steps, _) if is_name(base) => match &steps[..] {
-            [keys @ .., Step::Range(..)] | keys => keys,
+            [keys @ .., PathStep::Range(..)] | keys => keys,
         },
         _ if is_name(expr) => &[],
         _ => return None,
     };
-    let key = |step: &Step| if let Step::Key(key) = step { Some(key.clone()) } else { None };
+    let key = |step: &PathStep| if let PathStep::Key(key) = step { Some(key.clone()) } else { None };
     [Some(root)].into_iter().chain(steps.iter().map(key)).collect()
 }

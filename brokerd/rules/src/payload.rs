@@ -10,36 +10,36 @@ use serde::de::{DeserializeOwned, IgnoredAny};
 
 use crate::budget::Budget;
 use crate::error::Result;
-use crate::json::{self, NotRead};
+use crate::json::{self, ParseError};
 use crate::value::{Text, Value};
 
 /// The payload sizes that are outlined first. Above them, a second pass would take too many of a rule's steps.
-const LARGE: RangeInclusive<usize> = 64 << 10..=3 << 19;
-const BLANKS: [char; 4] = [' ', '\t', '\r', '\n'];
+const OUTLINE_SIZES: RangeInclusive<usize> = 64 << 10..=3 << 19;
+const WHITESPACE: [char; 4] = [' ', '\t', '\r', '\n'];
 
 pub(crate) struct Payload<'a> {
-    pub(crate) whole: Lazy<'a>,
+    pub(crate) whole: LazyJson<'a>,
     outline: OnceCell<Outline<'a>>,
 }
 
 pub(crate) enum Outline<'a> {
-    Object(Vec<(String, Lazy<'a>)>),
+    Object(Vec<(String, LazyJson<'a>)>),
     OtherJson,
     Malformed,
 }
 
 /// JSON that is read when it is first needed.
-pub(crate) struct Lazy<'a> {
+pub(crate) struct LazyJson<'a> {
     pub(crate) text: &'a [u8],
-    parsed: OnceCell<Result<Value<'a>, NotRead>>,
+    parsed: OnceCell<Result<Value<'a>, ParseError>>,
 }
 
-impl<'a> Lazy<'a> {
+impl<'a> LazyJson<'a> {
     const fn new(text: &'a [u8]) -> Self {
         Self { text, parsed: OnceCell::new() }
     }
 
-    pub(crate) fn value(&self, budget: &mut Budget) -> Result<Value<'a>, NotRead> {
+    pub(crate) fn value(&self, budget: &mut Budget) -> Result<Value<'a>, ParseError> {
         if let Some(parsed) = self.parsed.get() {
             return parsed.clone();
         }
@@ -51,17 +51,17 @@ impl<'a> Lazy<'a> {
 
 impl<'a> Payload<'a> {
     pub(crate) const fn new(text: &'a [u8]) -> Self {
-        Self { whole: Lazy::new(text), outline: OnceCell::new() }
+        Self { whole: LazyJson::new(text), outline: OnceCell::new() }
     }
 
     /// `None` if the payload is to be read as a whole.
     pub(crate) fn outline(&self, budget: &mut Budget) -> Result<Option<&Outline<'a>>> {
         let text = self.whole.text;
-        if !LARGE.contains(&text.len()) || self.outline.get().is_some() {
+        if !OUTLINE_SIZES.contains(&text.len()) || self.outline.get().is_some() {
             return Ok(self.outline.get());
         }
         budget.scan(text.len())?;
-        let text = json::without_padding(std::str::from_utf8(text).unwrap_or_default()).trim_matches(BLANKS);
+        let text = json::without_padding(std::str::from_utf8(text).unwrap_or_default()).trim_matches(WHITESPACE);
         let outline = match text.strip_prefix('{') {
             Some(inner) => members(inner, budget).map(Outline::Object),
             None => json::is_valid(text).then_some(Outline::OtherJson),
@@ -72,20 +72,20 @@ impl<'a> Payload<'a> {
 }
 
 /// `rest` follows the opening brace.
-fn members<'a>(mut rest: &'a str, budget: &mut Budget) -> Option<Vec<(String, Lazy<'a>)>> {
+fn members<'a>(mut rest: &'a str, budget: &mut Budget) -> Option<Vec<(String, LazyJson<'a>)>> {
     let mut members = Vec::new();
-    while rest.trim_start_matches(BLANKS) != "}" {
+    while rest.trim_start_matches(WHITESPACE) != "}" {
         budget.step(1).ok()?;
-        let (key, _) = take(&mut rest, if members.is_empty() { "" } else { "," })?;
-        let (IgnoredAny, text) = take(&mut rest, ":")?;
-        members.push((key, Lazy::new(text.as_bytes())));
+        let (key, _) = take_value(&mut rest, if members.is_empty() { "" } else { "," })?;
+        let (IgnoredAny, text) = take_value(&mut rest, ":")?;
+        members.push((key, LazyJson::new(text.as_bytes())));
     }
     Some(members)
 }
 
 /// Consumes a separator and the value after it. Returns the value with its text.
-fn take<'a, T: DeserializeOwned>(rest: &mut &'a str, sign: &str) -> Option<(T, &'a str)> {
-    let text = rest.trim_start_matches(BLANKS).strip_prefix(sign)?;
+fn take_value<'a, T: DeserializeOwned>(rest: &mut &'a str, sign: &str) -> Option<(T, &'a str)> {
+    let text = rest.trim_start_matches(WHITESPACE).strip_prefix(sign)?;
     let mut values = serde_json::Deserializer::from_str(text).into_iter();
     let value = values.next()?.ok()?;
     let (text, after) = text.split_at_checked(values.byte_offset())?;

@@ -14,7 +14,7 @@ pub(crate) struct Query {
     pub(crate) slots: Vec<Expr>,
     /// WHERE.
     pub(crate) condition: Option<Expr>,
-    pub(crate) each: Option<Each>,
+    pub(crate) each: Option<ForEach>,
     /// Later ones replace earlier ones of the same name.
     pub(crate) columns: Vec<Column>,
     /// The names after AS in the columns. They hide the fields of the message.
@@ -23,7 +23,7 @@ pub(crate) struct Query {
 
 /// The loop of FOREACH.
 #[derive(Debug)]
-pub(crate) struct Each {
+pub(crate) struct ForEach {
     /// The slot of the array.
     pub(crate) array: usize,
     /// The slot of the element. Later slots belong to one element too.
@@ -48,14 +48,14 @@ pub(crate) enum Expr {
     Null,
     Bool(bool),
     Int(i64),
-    Wide(i128),
+    BigInt(i128),
     Float(f64),
     Text(Box<str>),
     Field(&'static str),
     /// The payload as JSON.
     Payload,
     Slot(usize),
-    Path(Box<Self>, Vec<Step>, Span),
+    Path(Box<Self>, Vec<PathStep>, Span),
     Array(Vec<Self>),
     /// `[1..5]`
     Sequence(i64, i64),
@@ -86,7 +86,7 @@ pub(crate) enum Expr {
 }
 
 #[derive(Debug)]
-pub(crate) enum Step {
+pub(crate) enum PathStep {
     Key(Box<str>),
     /// From 1, or from -1 for the last.
     Index(Expr),

@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::Value as Json;
 
 use crate::budget::{Budget, Limits};
-use crate::error::{Mistake, excerpt};
+use crate::error::{CompileError, excerpt};
 use crate::input::{Context, Fields, Input};
 use crate::rule::{Destination, Output, Rule};
 use crate::sink::Request;
@@ -50,7 +50,7 @@ pub struct ShownOutput {
 }
 
 impl ShownOutput {
-    fn of(Output { destination, message, .. }: &Output) -> Self {
+    fn from_output(Output { destination, message, .. }: &Output) -> Self {
         let payload = std::str::from_utf8(message.payload()).ok().map(str::to_owned);
         let payload_base64 = payload.is_none().then(|| STANDARD.encode(message.payload()));
         let shown = Self { payload, payload_base64, ..Self::default() };
@@ -103,10 +103,10 @@ impl Rule {
             reasons =
                 Vec::from_iter((hidden > 0).then(|| format!("{hidden} more rows are binary or too large to show")));
         }
-        made.outputs.extend(made.failure.as_ref().and_then(|failure| self.failed(0, input, failure, limits)));
+        made.outputs.extend(made.failure.as_ref().and_then(|failure| self.error_output(0, input, failure, limits)));
         Report {
             rows,
-            outputs: made.outputs.iter().map(ShownOutput::of).collect(),
+            outputs: made.outputs.iter().map(ShownOutput::from_output).collect(),
             rejected: self.refuses(&made),
             reasons,
             error: made.failure.map(|failure| failure.to_string()),
@@ -120,9 +120,9 @@ impl Rule {
         self.query.each.is_some()
     }
 
-    pub(crate) fn check_examples(&self) -> Result<(), Mistake> {
+    pub(crate) fn check_examples(&self) -> Result<(), CompileError> {
         for (example, number) in self.definition().examples.iter().zip(1..) {
-            let wrong = |why: String| Mistake::new("examples", format!("example {number}: {why}"));
+            let wrong = |why: String| CompileError::new("examples", format!("example {number}: {why}"));
             let wanted: Vec<serde_json::Map<String, Json>> = serde_json::from_str(&example.rows)
                 .map_err(|error| wrong(format!("rows is no JSON array of objects: {error}")))?;
             let fields = [("topic", &example.topic), ("payload", &example.payload)];

@@ -7,9 +7,9 @@ use mqtt::publisher::Publisher;
 use mqtt::{Message, Qos};
 
 use crate::action::{Action, Republished, check_topic, unknown_bridge};
-use crate::budget::{Budget, Limits, STEPS_OF_FAILURE, STEPS_OF_OUTPUT};
+use crate::budget::{Budget, Limits, STEPS_PER_FAILURE, STEPS_PER_OUTPUT};
 use crate::definition::Definition;
-use crate::error::{Failure, Mistake, Result, excerpt};
+use crate::error::{CompileError, Failure, Result, excerpt};
 use crate::evaluate::Evaluation;
 use crate::input::{Fields, Input};
 use crate::query::Query;
@@ -19,11 +19,11 @@ use crate::template::Scope;
 use crate::value::Entry;
 use crate::{json, parser};
 
-const MAX_ID: usize = 64;
+const MAX_ID_LEN: usize = 64;
 const MAX_ACTIONS: usize = 16;
 const MAX_EXAMPLES: usize = 32;
 /// Measured on the definition as JSON, which all nodes store.
-const MAX_BYTES: usize = 64 << 10;
+const MAX_DEFINITION_SIZE: usize = 64 << 10;
 
 #[derive(Debug)]
 pub struct Rule {
@@ -56,7 +56,7 @@ pub struct Output {
 
 /// The result of one run of a rule.
 #[derive(Default)]
-pub(crate) struct Made {
+pub(crate) struct RunResult {
     pub(crate) outputs: Vec<Output>,
     pub(crate) rows: usize,
     /// The first failure. Other rows and actions still produce their outputs.
@@ -64,46 +64,47 @@ pub(crate) struct Made {
     pub(crate) failed_actions: usize,
 }
 
-impl Made {
+impl RunResult {
     /// Records a failure. Returns an error if the budget is used up.
-    fn note(&mut self, failure: Failure, budget: &mut Budget) -> Result<()> {
+    fn record_failure(&mut self, failure: Failure, budget: &mut Budget) -> Result<()> {
         if budget.is_exceeded() {
             return Err(failure);
         }
         self.failure.get_or_insert(failure);
-        budget.step(STEPS_OF_FAILURE)
+        budget.step(STEPS_PER_FAILURE)
     }
 }
 
 impl Rule {
     /// # Errors
     /// The first error in the definition.
-    pub fn compile(definition: Definition, sinks: &Sinks) -> Result<Self, Mistake> {
+    pub fn compile(definition: Definition, sinks: &Sinks) -> Result<Self, CompileError> {
         check_sizes(&definition)?;
-        let query = parser::parse(&definition.sql).map_err(|why| Mistake::new("sql", why))?;
+        let query = parser::parse(&definition.sql).map_err(|why| CompileError::new("sql", why))?;
         for source in &query.sources {
             if let Source::Bridge(name) = source {
-                let kind = sinks.get(name).ok_or_else(|| Mistake::new("sql", unknown_bridge(name, sinks)))?.kind;
+                let kind = sinks.get(name).ok_or_else(|| CompileError::new("sql", unknown_bridge(name, sinks)))?.kind;
                 if kind != SinkKind::Mqtt {
-                    return Err(Mistake::new("sql", format!("`{name}` fetches no messages: name an MQTT bridge")));
+                    return Err(CompileError::new("sql", format!("`{name}` fetches no messages: name an MQTT bridge")));
                 }
             }
         }
         let parse = |(action, number): (_, usize)| {
             Action::parse(action, &query, sinks)
-                .map_err(|why| Mistake::new("actions", format!("action {number}: {why}")))
+                .map_err(|why| CompileError::new("actions", format!("action {number}: {why}")))
         };
         let actions = definition.actions.iter().zip(1..).map(parse).collect::<Result<_, _>>()?;
         if let Some(topic) = &definition.on_error {
             let is_plain = !topic.contains("${") && !mqtt::topic::is_delayed(topic);
-            check_topic(topic, topic, &Limits::default()).map_err(|why| Mistake::new("on_error", why.to_string()))?;
+            check_topic(topic, topic, &Limits::default())
+                .map_err(|why| CompileError::new("on_error", why.to_string()))?;
             is_plain
                 .then_some(())
-                .ok_or_else(|| Mistake::new("on_error", "is delayed or has a placeholder: write a fixed topic"))?;
+                .ok_or_else(|| CompileError::new("on_error", "is delayed or has a placeholder: write a fixed topic"))?;
         }
         let rule = Self { definition, query, actions };
         if rule.rejects() && rule.has_events() {
-            return Err(Mistake::new("actions", "an event cannot be rejected: remove `reject`, or the events"));
+            return Err(CompileError::new("actions", "an event cannot be rejected: remove `reject`, or the events"));
         }
         rule.check_examples().map(|()| rule)
     }
@@ -113,7 +114,7 @@ impl Rule {
     pub fn without_actions(definition: Definition) -> Option<Self> {
         let query = parser::parse(&definition.sql).ok()?;
         let mut parsed = definition.actions.iter().filter_map(|it| Action::parse(it, &query, &Sinks::new()).ok());
-        let actions = [Action::Impossible].into_iter().chain(parsed.find(|it| matches!(it, Action::Reject))).collect();
+        let actions = [Action::Unavailable].into_iter().chain(parsed.find(|it| matches!(it, Action::Reject))).collect();
         Some(Self { definition, query, actions })
     }
 
@@ -154,7 +155,7 @@ impl Rule {
     }
 
     /// A rule that cannot decide refuses too. Otherwise, a client could pass it with a payload that makes it fail.
-    pub(crate) fn refuses(&self, made: &Made) -> bool {
+    pub(crate) fn refuses(&self, made: &RunResult) -> bool {
         (made.rows > 0 || made.failure.is_some()) && self.rejects()
     }
 
@@ -166,21 +167,21 @@ impl Rule {
         budget: &mut Budget,
         reasons: Option<&mut Vec<String>>,
         show: &mut dyn FnMut(&[Entry<'a>]) -> Result<()>,
-    ) -> Made {
-        let mut made = Made::default();
+    ) -> RunResult {
+        let mut made = RunResult::default();
         let ended = Evaluation::new(&self.query, fields, budget, reasons).rows(|row, budget| {
             let row = match row.and_then(|row| show(&row).map(|()| row)) {
                 Ok(row) => row,
-                Err(failure) => return made.note(failure, budget),
+                Err(failure) => return made.record_failure(failure, budget),
             };
             made.rows += 1;
             let scope = Scope { row: &row, aliases: &self.query.aliases, fields };
             for action in self.actions.iter().filter(|action| !matches!(action, Action::Reject)) {
-                match perform(action, place, self.has_loop(), &scope, budget).and_then(|it| checked(it, budget)) {
+                match perform(action, place, self.has_loop(), &scope, budget).and_then(|it| check_output(it, budget)) {
                     Ok(output) => made.outputs.push(output),
                     Err(failure) => {
                         made.failed_actions += 1;
-                        made.note(failure, budget)?;
+                        made.record_failure(failure, budget)?;
                     }
                 }
             }
@@ -188,14 +189,20 @@ impl Rule {
         });
         let failure = match ended {
             Ok(()) => made.failure.take(),
-            Err(failure) if made.rows > 1 => Some(failure.within(format_args!("stopped at row {}", made.rows))),
+            Err(failure) if made.rows > 1 => Some(failure.context(format_args!("stopped at row {}", made.rows))),
             Err(failure) => Some(failure),
         };
-        Made { failure: failure.map(|it| it.with_actions(made.outputs.len(), made.failed_actions)), ..made }
+        RunResult { failure: failure.map(|it| it.with_actions(made.outputs.len(), made.failed_actions)), ..made }
     }
 
     /// The original for `on_error`, with the reason if that fits. An event becomes JSON.
-    pub(crate) fn failed(&self, place: usize, input: Input<'_>, failure: &Failure, limits: Limits) -> Option<Output> {
+    pub(crate) fn error_output(
+        &self,
+        place: usize,
+        input: Input<'_>,
+        failure: &Failure,
+        limits: Limits,
+    ) -> Option<Output> {
         let topic = self.definition.on_error.as_ref()?;
         let original = input.message().map(|message| Publisher::split(message.properties()).1);
         let mut properties = original.unwrap_or_default().to_vec();
@@ -224,8 +231,8 @@ fn fits(message: &Message, limits: Limits) -> bool {
     message.properties().len() + message.payload().len() <= limits.max_packet_size
 }
 
-fn checked(output: Output, budget: &mut Budget) -> Result<Output> {
-    budget.step(STEPS_OF_OUTPUT)?;
+fn check_output(output: Output, budget: &mut Budget) -> Result<Output> {
+    budget.step(STEPS_PER_OUTPUT)?;
     budget.scan(output.message.topic_bytes().len())?;
     if output.destination != Destination::Console && !fits(&output.message, budget.limits) {
         return Err(Failure::new("an output is larger than mqtt.max_packet_size"));
@@ -243,19 +250,19 @@ fn perform(
     match action {
         Action::Republish(republish) => {
             let Republished { message, expires_in, is_direct } =
-                republish.make(scope, budget).map_err(|it| it.within("republish"))?;
+                republish.build(scope, budget).map_err(|it| it.context("republish"))?;
             Ok(Output { rule, destination: Destination::Subscribers { is_direct }, message, expires_in })
         }
         Action::Bridge(name, shape) => {
             let input = scope.fields.input;
             let (properties, payload) =
-                shape.encode(scope, is_in_loop, budget).map_err(|it| it.within(format_args!("bridge {name}")))?;
+                shape.encode(scope, is_in_loop, budget).map_err(|it| it.context(format_args!("bridge {name}")))?;
             // A bridge keeps the order of each topic, so all events of a client have the same one.
             let topic = match input.event().and(input.publisher()) {
                 Some(client) => [TOPIC_PREFIX, name, "/", &client.client_id.replace(['+', '#'], "_")].concat(),
                 None => [TOPIC_PREFIX, name, "/", input.topic()].concat(),
             };
-            budget.build(topic.len())?;
+            budget.allocate(topic.len())?;
             if !mqtt::topic::valid_name(&topic) {
                 return Err(Failure::new("the topic is too long for the queue of a bridge"));
             }
@@ -264,7 +271,7 @@ fn perform(
             let expires_in = if let Input::Message(original) = input { original.expires_in } else { None };
             Ok(Output { rule, destination: Destination::Bridge(name.clone()), message, expires_in })
         }
-        Action::Impossible => Ok(Output {
+        Action::Unavailable => Ok(Output {
             rule,
             destination: Destination::Nowhere,
             message: Message::new(TOPIC_PREFIX, &[], &[]),
@@ -283,21 +290,26 @@ fn perform(
     }
 }
 
-fn check_sizes(definition: &Definition) -> Result<(), Mistake> {
+fn check_sizes(definition: &Definition) -> Result<(), CompileError> {
     let is_of_id = |byte: u8| byte.is_ascii_alphanumeric() || b"_-".contains(&byte);
-    if !(1..=MAX_ID).contains(&definition.id.len()) || !definition.id.bytes().all(is_of_id) {
+    if !(1..=MAX_ID_LEN).contains(&definition.id.len()) || !definition.id.bytes().all(is_of_id) {
         let why =
-            format!("`{}` is invalid: write 1 to {MAX_ID} characters of A-Z a-z 0-9 _ -", excerpt(&definition.id));
-        return Err(Mistake::new("id", why));
+            format!("`{}` is invalid: write 1 to {MAX_ID_LEN} characters of A-Z a-z 0-9 _ -", excerpt(&definition.id));
+        return Err(CompileError::new("id", why));
     }
     let sizes = [
         ("actions", definition.actions.len(), MAX_ACTIONS, "actions"),
         ("examples", definition.examples.len(), MAX_EXAMPLES, "examples"),
-        ("sql", serde_json::to_vec(definition).map_or(0, |json| json.len()), MAX_BYTES, "bytes in all its keys"),
+        (
+            "sql",
+            serde_json::to_vec(definition).map_or(0, |json| json.len()),
+            MAX_DEFINITION_SIZE,
+            "bytes in all its keys",
+        ),
     ];
     match sizes.into_iter().find(|(_, size, most, _)| size > most) {
         Some((key, size, most, unit)) => {
-            Err(Mistake::new(key, format!("the rule has {size} {unit}, but at most {most} are allowed: split it")))
+            Err(CompileError::new(key, format!("the rule has {size} {unit}, but at most {most} are allowed: split it")))
         }
         None => Ok(()),
     }

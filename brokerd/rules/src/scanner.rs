@@ -15,11 +15,11 @@ pub(crate) struct Scanner<'t> {
 pub(crate) enum Number {
     Int(i64),
     /// An integer beyond 64 bits.
-    Wide(i128),
+    BigInt(i128),
     Float(f64),
 }
 
-fn is_of_name(c: char) -> bool {
+fn is_name_char(c: char) -> bool {
     c.is_alphanumeric() || c == '_'
 }
 
@@ -46,11 +46,11 @@ impl<'t> Scanner<'t> {
     }
 
     /// Where the next token begins.
-    pub(crate) fn at(&self) -> usize {
+    pub(crate) fn offset(&self) -> usize {
         self.text.len() - self.rest().len()
     }
 
-    pub(crate) fn wrong(&self, at: usize, why: impl std::fmt::Display) -> String {
+    pub(crate) fn error_at(&self, at: usize, why: impl std::fmt::Display) -> String {
         format!("{}: {why}", position(self.text, at))
     }
 
@@ -63,29 +63,29 @@ impl<'t> Scanner<'t> {
             Some(token) => format!("`{}`", excerpt(token)),
             None => "the end".to_owned(),
         };
-        self.wrong(self.at(), format_args!("expected {what}, but found {found}"))
+        self.error_at(self.offset(), format_args!("expected {what}, but found {found}"))
     }
 
-    pub(crate) fn sign(&mut self, sign: &str) -> bool {
+    pub(crate) fn symbol(&mut self, sign: &str) -> bool {
         let rest = self.rest();
         let is_next = rest.starts_with(sign) && !rest.starts_with("/*") && !rest.starts_with("//");
         if is_next {
-            self.end = self.at() + sign.len();
+            self.end = self.offset() + sign.len();
         }
         is_next
     }
 
     pub(crate) fn expect(&mut self, sign: &str) -> Parsed<()> {
-        if self.sign(sign) { Ok(()) } else { Err(self.expected(&format!("`{sign}`"))) }
+        if self.symbol(sign) { Ok(()) } else { Err(self.expected(&format!("`{sign}`"))) }
     }
 
     pub(crate) fn peek_word(&self) -> &'t str {
         let rest = self.rest();
-        &rest[..rest.find(|c| !is_of_name(c)).unwrap_or(rest.len())]
+        &rest[..rest.find(|c| !is_name_char(c)).unwrap_or(rest.len())]
     }
 
     pub(crate) fn word(&mut self) -> Option<&'t str> {
-        Some(self.peek_word()).filter(|word| !word.is_empty() && self.sign(word))
+        Some(self.peek_word()).filter(|word| !word.is_empty() && self.symbol(word))
     }
 
     pub(crate) fn keyword(&mut self, keyword: &str) -> bool {
@@ -94,10 +94,10 @@ impl<'t> Scanner<'t> {
 
     /// Text in these quotes. It has no escapes, but two quotes stand for one.
     pub(crate) fn quoted(&mut self, quote: char) -> Parsed<Option<String>> {
-        let (begin, mut text) = (self.at(), String::new());
+        let (begin, mut text) = (self.offset(), String::new());
         let Some(mut rest) = self.rest().strip_prefix(quote) else { return Ok(None) };
         loop {
-            let unclosed = || self.wrong(begin, format_args!("this text has no end: add {quote}"));
+            let unclosed = || self.error_at(begin, format_args!("this text has no end: add {quote}"));
             let (part, after) = rest.split_once(quote).ok_or_else(unclosed)?;
             text.push_str(part);
             let Some(more) = after.strip_prefix(quote) else {
@@ -122,12 +122,12 @@ impl<'t> Scanner<'t> {
 
     /// A dot before a key, but not the two dots of a range.
     pub(crate) fn dot(&mut self) -> bool {
-        !self.rest().starts_with("..") && self.sign(".")
+        !self.rest().starts_with("..") && self.symbol(".")
     }
 
     /// A number, with its minus sign.
     pub(crate) fn number(&mut self) -> Parsed<Option<Number>> {
-        let (begin, rest) = (self.at(), self.rest());
+        let (begin, rest) = (self.offset(), self.rest());
         let digits = |from: usize| from + rest[from..].bytes().take_while(u8::is_ascii_digit).count();
         let after = |end: usize, prefix: &str| {
             let from = rest[end..].starts_with(prefix).then_some(end + prefix.len())?;
@@ -139,14 +139,14 @@ impl<'t> Scanner<'t> {
         let (text, is_float) = (&rest[..end], end > whole);
         let number = match is_float {
             true => text.parse().ok().filter(|number: &f64| number.is_finite()).map(Number::Float),
-            false => text.parse().ok().map(Number::Int).or_else(|| text.parse().ok().map(Number::Wide)),
+            false => text.parse().ok().map(Number::Int).or_else(|| text.parse().ok().map(Number::BigInt)),
         };
         self.end = begin + end;
         match number {
-            _ if rest[end..].starts_with(is_of_name) => {
-                Err(self.wrong(begin, "this is no number: write it in decimal"))
+            _ if rest[end..].starts_with(is_name_char) => {
+                Err(self.error_at(begin, "this is no number: write it in decimal"))
             }
-            None => Err(self.wrong(begin, "this number is too large: write a smaller one")),
+            None => Err(self.error_at(begin, "this number is too large: write a smaller one")),
             number => Ok(number),
         }
     }

@@ -4,10 +4,10 @@ use std::sync::Arc;
 
 use mqtt::trie::Trie;
 
-use crate::budget::{Amount, Budget, Limits, STEPS_OF_FAILURE, STEPS_OF_OUTPUT};
+use crate::budget::{Budget, Cost, Limits, STEPS_PER_FAILURE, STEPS_PER_OUTPUT};
 use crate::error::Failure;
 use crate::input::{Fields, Input, Publication};
-use crate::rule::{Destination, Made, Output, Rule};
+use crate::rule::{Destination, Output, Rule, RunResult};
 use crate::source::Source;
 
 pub const MAX_RULES: usize = 1000;
@@ -21,21 +21,21 @@ pub struct RuleSet {
     by_topic: Trie<Vec<usize>>,
     /// The positions of the enabled rules with other sources.
     others: Vec<usize>,
-    ends: Ends,
+    prefilter: Prefilter,
 }
 
 /// The first and last bytes that a topic can have if it matches a filter. It rules out most topics without a look-up.
 /// The first byte chooses the word, and the last byte the bit.
 #[derive(Debug)]
-struct Ends([u64; 256]);
+struct Prefilter([u64; 256]);
 
-impl Default for Ends {
+impl Default for Prefilter {
     fn default() -> Self {
         Self([0; 256])
     }
 }
 
-impl Ends {
+impl Prefilter {
     fn add(&mut self, filter: &str) {
         let literal = |byte: Option<u8>| byte.filter(|byte| !b"+#".contains(byte));
         let bits = literal(filter.bytes().next_back()).map_or(u64::MAX, |last| 1 << (last % 64));
@@ -46,7 +46,7 @@ impl Ends {
     }
 
     #[inline]
-    fn allow(&self, topic: &str) -> bool {
+    fn may_match(&self, topic: &str) -> bool {
         let ends = topic.as_bytes().first().zip(topic.as_bytes().last());
         ends.is_some_and(|(first, last)| self.0[usize::from(*first)] & 1 << (last % 64) != 0)
     }
@@ -77,9 +77,9 @@ struct Run<'r> {
     set: &'r RuleSet,
     limits: Limits,
     /// What remains of the message's budget.
-    left: Amount,
-    aside: Amount,
-    draws: u64,
+    remaining: Cost,
+    side_budget: Cost,
+    random_count: u64,
     /// For the outputs of `on_error`, because the rules may have used up their budget.
     reserve: Budget,
     /// The rules that have led to the present input.
@@ -98,7 +98,7 @@ impl RuleSet {
             for source in rule.sources() {
                 match source {
                     Source::Topic(filter) => {
-                        set.ends.add(filter);
+                        set.prefilter.add(filter);
                         set.by_topic.get_or_insert_with(&filter.as_str().into(), Vec::new).push(place)
                     }
                     Source::Bridge(_) | Source::Event(_) => set.others.push(place),
@@ -124,7 +124,7 @@ impl RuleSet {
     #[inline]
     #[must_use]
     pub fn may_match(&self, topic: &str, is_of_bridge: impl FnOnce() -> bool) -> bool {
-        (self.ends.allow(topic) && self.has_filter_for(topic)) || (!self.others.is_empty() && is_of_bridge())
+        (self.prefilter.may_match(topic) && self.has_filter_for(topic)) || (!self.others.is_empty() && is_of_bridge())
     }
 
     fn has_filter_for(&self, topic: &str) -> bool {
@@ -161,72 +161,75 @@ impl RuleSet {
         let mut run = Run {
             set: self,
             limits,
-            left: Amount::of_message(limits),
+            remaining: Cost::message_limit(limits),
 
-            aside: Amount::aside(limits),
-            draws: 0,
+            side_budget: Cost::side_limit(limits),
+            random_count: 0,
             reserve: Budget::new(limits),
             chain: Vec::new(),
             node,
             observe,
         };
-        let (outputs, rejected_by) = run.all(input, Amount::default());
-        let used = Amount::of_message(limits).plus(Amount::aside(limits)).minus(run.left.plus(run.aside));
+        let (outputs, rejected_by) = run.run_matching(input, Cost::default());
+        let used =
+            Cost::message_limit(limits).plus(Cost::side_limit(limits)).minus(run.remaining.plus(run.side_budget));
         Outcome { outputs, rejected_by, steps: used.steps() }
     }
 }
 
 impl<'r> Run<'r> {
     /// Returns the outputs, and the rule that rejects the input. `spared` is the budget that must stay for others.
-    fn all(&mut self, input: Input<'_>, spared: Amount) -> (Vec<Output>, Option<usize>) {
-        let (set, whole) = (self.set, self.left.minus(spared));
+    fn run_matching(&mut self, input: Input<'_>, spared: Cost) -> (Vec<Output>, Option<usize>) {
+        let (set, whole) = (self.set, self.remaining.minus(spared));
         let fields = Fields::new(input, self.chain.last().map(|place| set.rules[*place].id()));
         // Failures take time too. Without steps, the first rule fails for all. It is one that rejects, if any does.
         let places = set.matching(input, &self.chain, if whole.steps() == 0 { 1 } else { usize::MAX });
         let (mut outputs, mut rejected_by) = (Vec::new(), None);
         for (&place, later) in places.iter().zip((0..places.len()).rev()) {
-            let made = self.one(place, &fields, self.left.minus(spared).minus(whole.reserved(later, places.len())));
+            let made =
+                self.run_rule(place, &fields, self.remaining.minus(spared).minus(whole.reserved(later, places.len())));
             if set.rules[place].refuses(&made) {
                 (outputs, rejected_by) = (made.outputs, Some(place));
                 break;
             }
             if outputs.is_empty() { outputs = made.outputs } else { outputs.extend(made.outputs) }
         }
-        (self.with_followers(input, outputs, spared), rejected_by)
+        (self.run_chained(input, outputs, spared), rejected_by)
     }
 
-    fn one<'a>(&mut self, place: usize, fields: &Fields<'a>, share: Amount) -> Made
+    fn run_rule<'a>(&mut self, place: usize, fields: &Fields<'a>, share: Cost) -> RunResult
     where
         'r: 'a,
     {
         let (rule, input) = (&self.set.rules[place], fields.input);
-        let mut budget = Budget::within(share, self.limits, self.draws);
-        budget.aside = self.aside;
+        let mut budget = Budget::with_share(share, self.limits, self.random_count);
+        budget.side_budget = self.side_budget;
         let too_long = || Failure::new(format!("{MAX_CHAIN} rules have already republished this message"));
         let mut made = match self.chain.len() {
-            MAX_CHAIN.. => Made { failure: Some(too_long()), ..Made::default() },
+            MAX_CHAIN.. => RunResult { failure: Some(too_long()), ..RunResult::default() },
             _ => rule.run(place, fields, &mut budget, None, &mut |_| Ok(())),
         };
-        (self.left, self.aside, self.draws) = (self.left.minus(budget.used()), budget.aside, budget.draws);
+        (self.remaining, self.side_budget, self.random_count) =
+            (self.remaining.minus(budget.used()), budget.side_budget, budget.random_count);
         let Some(failure) = &made.failure else {
             let actions = made.outputs.len() + usize::from(rule.rejects());
             (self.observe)(place, if made.rows == 0 { Verdict::NoResult } else { Verdict::Passed { actions } });
             return made;
         };
         (self.observe)(place, Verdict::Failed(failure));
-        self.left = self.left.minus(Amount::new(STEPS_OF_FAILURE, 0, self.limits));
+        self.remaining = self.remaining.minus(Cost::new(STEPS_PER_FAILURE, 0, self.limits));
         let size = input.message().map_or(0, |it| it.topic_bytes().len() + it.properties().len() + it.payload().len());
         if rule.definition().on_error.is_some()
-            && self.reserve.step(STEPS_OF_OUTPUT).and_then(|()| self.reserve.keep(size)).is_ok()
+            && self.reserve.step(STEPS_PER_OUTPUT).and_then(|()| self.reserve.reserve_memory(size)).is_ok()
         {
-            made.outputs.extend(rule.failed(place, input, failure, self.limits));
+            made.outputs.extend(rule.error_output(place, input, failure, self.limits));
         }
         made
     }
 
     /// Adds the outputs of the rules that match republished messages. A message that they reject is left out.
-    fn with_followers(&mut self, input: Input<'_>, outputs: Vec<Output>, spared: Amount) -> Vec<Output> {
-        let (set, whole) = (self.set, self.left.minus(spared));
+    fn run_chained(&mut self, input: Input<'_>, outputs: Vec<Output>, spared: Cost) -> Vec<Output> {
+        let (set, whole) = (self.set, self.remaining.minus(spared));
         let has_followers = |output: &Output| {
             output.destination == Destination::Subscribers { is_direct: false }
                 && set.may_match(output.message.topic(), || false)
@@ -246,11 +249,11 @@ impl<'r> Run<'r> {
             let (mut followers, mut rejected_by) = (Vec::new(), None);
             if has_followers(&output) {
                 let Output { message, expires_in, .. } = &output;
-                self.draws += 1;
+                self.random_count += 1;
                 let publication = Publication {
                     message,
                     topic: message.topic(),
-                    id: input.seed().wrapping_add(u128::from(self.draws) << 48),
+                    id: input.seed().wrapping_add(u128::from(self.random_count) << 48),
                     publisher: input.publisher(),
                     ip: None,
                     port: None,
@@ -261,7 +264,7 @@ impl<'r> Run<'r> {
                 };
                 self.chain.push(output.rule);
                 (followers, rejected_by) =
-                    self.all(Input::Message(&publication), spared.plus(reserves.next().unwrap_or_default()));
+                    self.run_matching(Input::Message(&publication), spared.plus(reserves.next().unwrap_or_default()));
                 self.chain.pop();
             }
             all.extend(rejected_by.is_none().then_some(output).into_iter().chain(followers));

@@ -7,22 +7,22 @@ use mqtt::Message;
 use mqtt::codec::{Property, properties, put_user_property};
 
 use crate::budget::{Budget, Limits};
-use crate::error::{Failure, Mistake, Result};
+use crate::error::{CompileError, Failure, Result};
 use crate::input::{Fields, Input, Publication};
 use crate::json;
 use crate::query::Query;
-use crate::template::saved::{Saved, save};
+use crate::template::saved::{SavedValues, save};
 use crate::template::{Purpose, Scope, Template};
 
 /// An output for the bridge NAME has the topic `$rule/NAME/TOPIC`, where TOPIC is that of the original.
 pub const TOPIC_PREFIX: &str = "$rule/";
-const PATH: &str = "path";
+const PATH_PROPERTY: &str = "path";
 /// The digests of the templates that have made an output, and the values for other templates.
-const TEMPLATES: &str = "templates";
-const VALUES: &str = "values";
+const DIGESTS_PROPERTY: &str = "templates";
+const VALUES_PROPERTY: &str = "values";
 const CORRELATION_DATA: u8 = 0x09;
 /// The limit for a path or a key. Most HTTP servers refuse longer paths.
-const MAX_LENGTH: usize = 8 << 10;
+const MAX_PATH_LEN: usize = 8 << 10;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum SinkKind {
@@ -123,7 +123,7 @@ pub struct Request {
 impl Shape {
     /// # Errors
     /// A template is invalid, or does not fit the kind of the bridge or its format.
-    pub fn new(kind: SinkKind, text: ShapeText<'_>) -> Result<Self, Mistake> {
+    pub fn new(kind: SinkKind, text: ShapeText<'_>) -> Result<Self, CompileError> {
         let is_http = kind == SinkKind::Http;
         let unused = [
             ("body", text.body.is_some() && kind == SinkKind::Mqtt, "webhooks, PostgreSQL and Kafka"),
@@ -132,7 +132,7 @@ impl Shape {
             ("key", text.key.is_some() && kind != SinkKind::Kafka, "Kafka"),
         ];
         if let Some((key, _, whom)) = unused.into_iter().find(|(_, is_unused, _)| *is_unused) {
-            return Err(Mistake::new(key, format!("is only for {whom}: remove it")));
+            return Err(CompileError::new(key, format!("is only for {whom}: remove it")));
         }
         let is_single = kind == SinkKind::Kafka || is_http && (text.body.is_some() || text.path.is_some());
         let format = text.format.unwrap_or(if is_single { Format::Single } else { Format::Array });
@@ -143,21 +143,25 @@ impl Shape {
             Format::Single | Format::Array => Purpose::Body,
         };
         let parse = |key, text: Option<&str>, purpose| {
-            text.map(|text| Template::parse(text, purpose).map_err(|why| Mistake::new(key, why))).transpose()
+            text.map(|text| Template::parse(text, purpose).map_err(|why| CompileError::new(key, why))).transpose()
         };
         let (body, key) = (parse("body", text.body, of_body)?, parse("key", text.key, Purpose::Body)?);
         let shape = Self { format, body, key, path: parse("path", text.path, Purpose::Url)? };
         if format == Format::Array && !shape.is_json() {
-            return Err(Mistake::new("body", "is an element of a JSON array: write JSON, as in {\"t\": ${payload.t}}"));
+            return Err(CompileError::new(
+                "body",
+                "is an element of a JSON array: write JSON, as in {\"t\": ${payload.t}}",
+            ));
         }
         let is_of_url =
             |text: &str| text.starts_with(['/', '?']) && text.bytes().all(|it| it.is_ascii_graphic() && it != b'#');
         match (text.path, &shape.path) {
-            (Some(text), _) if !is_of_url(text) => {
-                Err(Mistake::new("path", "must begin with / or ?, and have no space and no #: encode them, as in %20"))
-            }
+            (Some(text), _) if !is_of_url(text) => Err(CompileError::new(
+                "path",
+                "must begin with / or ?, and have no space and no #: encode them, as in %20",
+            )),
             (_, Some(_)) if format != Format::Single => {
-                Err(Mistake::new("path", "is only for format = \"single\": write a fixed path into the address"))
+                Err(CompileError::new("path", "is only for format = \"single\": write a fixed path into the address"))
             }
             _ => Ok(shape),
         }
@@ -178,13 +182,13 @@ impl Shape {
     ///
     /// # Errors
     /// The first such placeholder.
-    pub fn check_for_messages(&self) -> Result<(), Mistake> {
+    pub fn check_for_messages(&self) -> Result<(), CompileError> {
         self.check_names(None)
     }
 
-    pub(crate) fn check_names(&self, query: Option<&Query>) -> Result<(), Mistake> {
+    pub(crate) fn check_names(&self, query: Option<&Query>) -> Result<(), CompileError> {
         [("body", &self.body), ("path", &self.path), ("key", &self.key)].into_iter().try_for_each(|(key, template)| {
-            template.as_ref().map_or(Ok(()), |it| it.check_names(query).map_err(|why| Mistake::new(key, why)))
+            template.as_ref().map_or(Ok(()), |it| it.check_names(query).map_err(|why| CompileError::new(key, why)))
         })
     }
 
@@ -194,7 +198,7 @@ impl Shape {
     /// A value is not allowed at its position in the template.
     pub fn request(&self, publication: &Publication<'_>) -> Result<Request> {
         if let Some(made) = Request::of_output(publication.message) {
-            return Ok(self.corrected(made, publication));
+            return Ok(self.rerender(made, publication));
         }
         if self.templates().iter().all(Option::is_none) {
             return Ok(Request::default());
@@ -214,24 +218,25 @@ impl Shape {
 
     /// Applies the templates that have changed since a rule made this request. A part stays as it is if its new template
     /// cannot be filled in, because the rule may have changed with it.
-    fn corrected(&self, mut request: Request, publication: &Publication<'_>) -> Request {
+    fn rerender(&self, mut request: Request, publication: &Publication<'_>) -> Request {
         let message = publication.message;
-        let made_with = user_properties(message, TEMPLATES).next();
+        let made_with = user_properties(message, DIGESTS_PROPERTY).next();
         let [body, path, key] = match (made_with, &self.path, &request.path) {
             (Some(digests), ..) => std::array::from_fn(|at| digests.split(',').nth(at) != Some(self.digests()[at])),
             // An earlier release has queued it.
-            (None, Some(template), Some(path)) => [false, !template.could_have_made(path), false],
+            (None, Some(template), Some(path)) => [false, !template.could_render(path), false],
             (None, template, path) => [false, template.is_some() != path.is_some(), false],
         };
         if !(body || path || key) {
             return request;
         }
-        let (values, budget) = (user_properties(message, VALUES).collect::<String>(), &mut budget_for(message));
+        let (values, budget) =
+            (user_properties(message, VALUES_PROPERTY).collect::<String>(), &mut budget_for(message));
         let fields = Fields::new(Input::Message(publication), None);
         let row = made_with.is_some_and(|digests| digests.starts_with(',')).then(|| message.payload());
-        let saved = Saved::read(values.as_bytes(), message.payload(), budget)
-            .unwrap_or_else(|| Saved::of_queue(&fields, row, budget));
-        let mut short = |template| saved.render(template, &fields, budget).filter(|text| text.len() <= MAX_LENGTH);
+        let saved = SavedValues::read(values.as_bytes(), message.payload(), budget)
+            .unwrap_or_else(|| SavedValues::from_queue(&fields, row, budget));
+        let mut short = |template| saved.render(template, &fields, budget).filter(|text| text.len() <= MAX_PATH_LEN);
         if path {
             request.path =
                 self.path.as_ref().and_then(|it| short(it).and_then(|it| checked_path(&it).ok()).or(request.path));
@@ -255,11 +260,11 @@ impl Shape {
             let Some(template) = template else { return Ok(None) };
             match template.render(scope, budget) {
                 Ok(text) if text.len() > most => Err(Failure::new(format!("{name} has more than {most} bytes"))),
-                text => text.map(Some).map_err(|failure| failure.within(name)),
+                text => text.map(Some).map_err(|failure| failure.context(name)),
             }
         };
-        let (body, key) = (render("body", &self.body, usize::MAX)?, render("key", &self.key, MAX_LENGTH)?);
-        let path = render("path", &self.path, MAX_LENGTH)?.map(|path| checked_path(&path)).transpose()?;
+        let (body, key) = (render("body", &self.body, usize::MAX)?, render("key", &self.key, MAX_PATH_LEN)?);
+        let path = render("path", &self.path, MAX_PATH_LEN)?.map(|path| checked_path(&path)).transpose()?;
         Ok(Request { body, path, key })
     }
 
@@ -272,7 +277,7 @@ impl Shape {
     ) -> Result<(Vec<u8>, Vec<u8>)> {
         let (Request { body, path, key }, mut properties) = (self.render(scope, budget)?, Vec::new());
         scope.fields.input.publisher().into_iter().for_each(|publisher| publisher.encode(&mut properties));
-        path.iter().for_each(|path| put_user_property(&mut properties, PATH, path));
+        path.iter().for_each(|path| put_user_property(&mut properties, PATH_PROPERTY, path));
         if let Some(key) = key {
             crate::action::put_binary(&mut properties, CORRELATION_DATA, &key)?;
         }
@@ -281,19 +286,20 @@ impl Shape {
             json::write_object(scope.row, &mut row, budget).map(|()| row)
         };
         let body = body.map_or_else(row, Ok)?;
-        budget.build(properties.len())?;
+        budget.allocate(properties.len())?;
         // The optional properties below must not make the output too large.
         let (needed, most) = (properties.len(), budget.limits.max_packet_size.saturating_sub(body.len()));
-        put_user_property(&mut properties, TEMPLATES, &self.digests().join(","));
+        put_user_property(&mut properties, DIGESTS_PROPERTY, &self.digests().join(","));
         if self.templates().iter().any(Option::is_some) {
             let room = most.saturating_sub(properties.len());
             let templates = self.templates().into_iter().flatten();
-            let values =
-                budget.aside(|budget| save(scope, templates, &body, is_in_loop, room, budget)).unwrap_or_default();
+            let values = budget
+                .run_on_side(|budget| save(scope, templates, &body, is_in_loop, room, budget))
+                .unwrap_or_default();
             let mut rest = crate::value::utf8(&values)?;
             while !rest.is_empty() {
                 let (part, after) = rest.split_at(rest.floor_char_boundary(u16::MAX.into()));
-                put_user_property(&mut properties, VALUES, part);
+                put_user_property(&mut properties, VALUES_PROPERTY, part);
                 rest = after;
             }
         }
@@ -332,7 +338,7 @@ impl Request {
         let mut request = Self { body: Some(message.payload().to_vec()), ..Self::default() };
         for property in properties(message.properties()) {
             match property {
-                Property::User(PATH, path) => request.path = Some(path.to_owned()),
+                Property::User(PATH_PROPERTY, path) => request.path = Some(path.to_owned()),
                 Property::CorrelationData(key) => request.key = Some(key.to_vec()),
                 _ => {}
             }

@@ -4,7 +4,7 @@ use mqtt::topic;
 
 use crate::error::excerpt;
 
-pub(crate) const BRIDGES: &str = "$bridges/mqtt:";
+pub(crate) const BRIDGE_PREFIX: &str = "$bridges/mqtt:";
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Source {
@@ -59,7 +59,7 @@ impl Source {
                 "`{shown}` is not a topic filter: `+` and `#` must fill a level, and `#` must be the last"
             ));
         }
-        if let Some(name) = text.strip_prefix(BRIDGES) {
+        if let Some(name) = text.strip_prefix(BRIDGE_PREFIX) {
             return Ok(vec![Self::Bridge(name.to_owned())]);
         }
         let remedy = match text.split('/').next().unwrap_or_default() {
@@ -90,7 +90,7 @@ impl std::fmt::Display for Source {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         match self {
             Self::Topic(filter) => f.write_str(filter),
-            Self::Bridge(name) => write!(f, "{BRIDGES}{name}"),
+            Self::Bridge(name) => write!(f, "{BRIDGE_PREFIX}{name}"),
             Self::Event(event) => f.write_str(&event.topic()),
         }
     }

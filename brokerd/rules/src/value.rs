@@ -142,16 +142,16 @@ impl<'a> Value<'a> {
     }
 
     #[cold]
-    pub(crate) fn is_not(&self, wanted: &str) -> Failure {
+    pub(crate) fn type_error(&self, wanted: &str) -> Failure {
         Failure::new(format!("expected {wanted}, but got {}", self.kind()))
     }
 
     pub(crate) fn as_text(&self) -> Result<&Text<'a>> {
-        if let Self::Text(text) = self { Ok(text) } else { Err(self.is_not("text")) }
+        if let Self::Text(text) = self { Ok(text) } else { Err(self.type_error("text")) }
     }
 
     pub(crate) fn as_int(&self) -> Result<i64> {
-        if let Self::Int(number) = self { Ok(*number) } else { Err(self.is_not("an integer")) }
+        if let Self::Int(number) = self { Ok(*number) } else { Err(self.type_error("an integer")) }
     }
 
     pub(crate) fn as_count(&self) -> Result<usize> {
@@ -163,16 +163,16 @@ impl<'a> Value<'a> {
             Self::Int(number) => Ok(*number as f64),
             Self::Float(number) => Ok(*number),
             Self::Exact(number) => Ok(number.nearest),
-            _ => Err(self.is_not("a number")),
+            _ => Err(self.type_error("a number")),
         }
     }
 
     pub(crate) fn as_array(&self) -> Result<&[Self]> {
-        if let Self::Array(items) = self { Ok(items) } else { Err(self.is_not("an array")) }
+        if let Self::Array(items) = self { Ok(items) } else { Err(self.type_error("an array")) }
     }
 
     pub(crate) fn as_object(&self) -> Result<&[Entry<'a>]> {
-        if let Self::Object(entries) = self { Ok(entries) } else { Err(self.is_not("an object")) }
+        if let Self::Object(entries) = self { Ok(entries) } else { Err(self.type_error("an object")) }
     }
 }
 

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use brokerd_base::registry::{Clock, delaying};
+use brokerd_base::registry::{Clock, delayed_origin};
 use brokerd_cluster::{Cluster, MemberState};
 use brokerd_engine::worker::Workers;
 use store::{SessionHead, Store, StoreError};
@@ -13,11 +13,11 @@ use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 
 use super::heartbeats::{self, Heartbeats};
-use super::keep;
+use super::persistence;
 
-const PAGE: usize = 1000;
-const AT_A_TIME: usize = 64;
-const PAUSE: Duration = Duration::from_secs(1);
+const PAGE_SIZE: usize = 1000;
+const MAX_CONCURRENT: usize = 64;
+const RETRY_DELAY: Duration = Duration::from_secs(1);
 
 pub(super) struct Adopter {
     pub(super) store: Arc<Store>,
@@ -25,7 +25,7 @@ pub(super) struct Adopter {
     pub(super) workers: Workers,
     pub(super) clock: Arc<Clock>,
     /// `cluster.down_after`: how long to wait for a node that this one has never seen.
-    pub(super) patience: Duration,
+    pub(super) down_after: Duration,
 }
 
 impl Adopter {
@@ -33,7 +33,7 @@ impl Adopter {
         let own = self.cluster.members().into_iter().find(|member| member.is_self).map(|member| member.name);
         let own = own.unwrap_or_default();
         // Run both concurrently, so that a long takeover does not stop this node's heartbeat.
-        let both = async { tokio::join!(self.watch(&own), heartbeats::beat(&self.store, &own, &self.clock)) };
+        let both = async { tokio::join!(self.watch(&own), heartbeats::run_writer(&self.store, &own, &self.clock)) };
         let _ = stop.run_until_cancelled(both).await;
     }
 
@@ -42,24 +42,24 @@ impl Adopter {
         let mut heartbeats = Heartbeats::default();
         let (mut looks, mut done) = (self.cluster.looks(), None);
         while looks.changed().await.is_ok() {
-            if let Err(error) = heartbeats.look(&self.store).await {
+            if let Err(error) = heartbeats.poll(&self.store).await {
                 tracing::debug!(%error, "cannot read the heartbeats of nodes in the store");
                 continue;
             }
-            let live = self.live();
+            let live = self.live_nodes();
             let dead: BTreeSet<String> =
-                self.gone(&live).into_iter().filter(|node| heartbeats.is_silent(node)).collect();
-            let is_patient = begun.elapsed() >= self.patience;
+                self.absent_nodes(&live).into_iter().filter(|node| heartbeats.is_silent(node)).collect();
+            let is_patient = begun.elapsed() >= self.down_after;
             // New nodes also change the distribution. Another node may not have finished its part.
             let now = (live, dead, is_patient);
             let claims = self.cluster.claims();
             let is_left = now.1.iter().any(|node| !claims.has_adopted(node));
             if is_left || done.as_ref() != Some(&now) {
-                done = match self.pass((own, &now.0), &now.1, is_patient, &heartbeats).await {
+                done = match self.adopt_orphans((own, &now.0), &now.1, is_patient, &heartbeats).await {
                     Ok(()) => Some(now),
                     Err(error) => {
                         tracing::warn!(%error, "cannot take over sessions of failed nodes yet");
-                        tokio::time::sleep(PAUSE).await;
+                        tokio::time::sleep(RETRY_DELAY).await;
                         None
                     }
                 };
@@ -69,7 +69,7 @@ impl Adopter {
     }
 
     /// The nodes that keep their own sessions.
-    fn live(&self) -> BTreeSet<String> {
+    fn live_nodes(&self) -> BTreeSet<String> {
         let members = self.cluster.members().into_iter();
         let is_live = |state| matches!(state, MemberState::Up | MemberState::Joining);
         members.filter(|member| member.is_self || is_live(member.state)).map(|member| member.name).collect()
@@ -77,7 +77,7 @@ impl Adopter {
 
     /// Takes over this node's part of the sessions of dead nodes. Includes nodes never seen here, once their waiting
     /// time is over.
-    async fn pass(
+    async fn adopt_orphans(
         &self,
         (own, live): (&str, &BTreeSet<String>),
         dead: &BTreeSet<String>,
@@ -93,16 +93,16 @@ impl Adopter {
         let (mut after, mut taking, mut count) = (None, JoinSet::new(), 0_u64);
         let mut are_settled = true;
         loop {
-            let page = self.store.scan_sessions(after, PAGE, false).await?;
+            let page = self.store.scan_sessions(after, PAGE_SIZE, false).await?;
             for head in page.items.into_iter().filter(is_ours) {
                 if head.record.is_none() {
-                    keep::drop_session(&self.store, &head); // claimed but never saved, so no client relies on it
+                    persistence::drop_session(&self.store, &head); // claimed but never saved, so no client relies on it
                     continue;
                 }
                 let workers = self.workers.clone();
                 taking.spawn(brokerd_base::boxed(async move { workers.adopt(head).await }));
                 count += 1;
-                if taking.len() >= AT_A_TIME {
+                if taking.len() >= MAX_CONCURRENT {
                     are_settled &= matches!(taking.join_next().await, Some(Ok(true)));
                 }
             }
@@ -115,13 +115,13 @@ impl Adopter {
             are_settled &= matches!(is_settled, Ok(true));
         }
         let alive = heartbeats.names().filter(|node| !dead.contains(*node) && !heartbeats.is_silent(node));
-        let alive = alive.chain(live.iter().map(String::as_str)).map(delaying).collect();
+        let alive = alive.chain(live.iter().map(String::as_str)).map(delayed_origin).collect();
         let delayed = if is_patient || !dead.is_empty() { self.take_delayed(own, &alive).await? } else { 0 };
         if count > 0 || delayed > 0 {
             tracing::info!(sessions = count, delayed, "took over the data of failed nodes");
         }
         // A returning node keeps its sessions, and messages held for it must wait.
-        if are_settled && self.live() == *live {
+        if are_settled && self.live_nodes() == *live {
             dead.iter().for_each(|node| claims.set_adopted(node));
         }
         Ok(())
@@ -132,7 +132,7 @@ impl Adopter {
     async fn take_delayed(&self, own: &str, alive: &BTreeSet<u64>) -> Result<u64, StoreError> {
         let (mut after, mut count) = (None, 0);
         loop {
-            let page = self.store.scan_delayed(after, PAGE).await?;
+            let page = self.store.scan_delayed(after, PAGE_SIZE).await?;
             for kept in page.items {
                 let successor =
                     self.cluster.claims().successor(&format!("{:x}/{:x}", kept.id.origin, kept.id.sequence));
@@ -148,7 +148,7 @@ impl Adopter {
         }
     }
 
-    fn gone(&self, live: &BTreeSet<String>) -> BTreeSet<String> {
+    fn absent_nodes(&self, live: &BTreeSet<String>) -> BTreeSet<String> {
         let down = self.cluster.members().into_iter().filter(|member| !live.contains(&member.name));
         let orphaned = self.cluster.orphaned().into_iter().map(|node| node.to_string());
         down.map(|member| member.name).chain(orphaned.filter(|node| !live.contains(node))).collect()

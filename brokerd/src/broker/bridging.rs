@@ -47,10 +47,10 @@ fn may_be_fenced(cluster: &Cluster, survived_pause: &AtomicU64) -> bool {
     pause != survived_pause.load(Ordering::Relaxed)
 }
 
-type Read = fn(&State) -> u64;
+type Getter = fn(&State) -> u64;
 
 /// Only the node that runs a bridge reports these, so that a standby node does not look like a broken bridge.
-const METRICS: [(&str, &str, Read); 8] = [
+const METRICS: [(&str, &str, Getter); 8] = [
     (
         "brokerd_bridge_up",
         "Whether the bridge is connected, has all its subscriptions, and its messages move",
@@ -80,7 +80,7 @@ pub fn bridge_metrics() -> impl Iterator<Item = (&'static str, &'static str)> {
     std::iter::once(CONFIGURED).chain(METRICS.into_iter().map(|(name, help, _)| (name, help)))
 }
 
-pub(super) fn figures(bridges: &Bridges) -> Vec<Named> {
+pub(super) fn metric_values(bridges: &Bridges) -> Vec<Named> {
     let states: Vec<_> = bridges.states().collect();
     let named = |(name, help): (&'static str, &'static str), values| Named {
         name,
@@ -89,7 +89,7 @@ pub(super) fn figures(bridges: &Bridges) -> Vec<Named> {
         values,
     };
     let here = || states.iter().filter(|(.., state)| state.phase != Phase::Elsewhere);
-    let values = |read: Read| here().map(|(name, _, state)| (name.clone(), read(state))).collect();
+    let values = |read: Getter| here().map(|(name, _, state)| (name.clone(), read(state))).collect();
     let configured = named(CONFIGURED, states.iter().map(|(name, ..)| (name.clone(), 1)).collect());
     let all = std::iter::once(configured)
         .chain(METRICS.into_iter().map(|(name, help, read)| named((name, help), values(read))));

@@ -4,20 +4,20 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use brokerd_access::auth::Access;
-use brokerd_admin::doctor::{self, Finding, Machine, Mate, Needs, Report};
+use brokerd_admin::doctor::{self, Finding, Machine, MemberInfo, Report, Requirements};
 use brokerd_base::alarms::{Alarm, Board};
 use brokerd_base::limits;
 use brokerd_cluster::{Cluster, MemberState};
 use brokerd_config::{Backend, Config};
 use store::{Commit, State, Store};
 
-use super::Foundation;
+use super::NodeParts;
 
 /// Shorter than the time for which brokerctl waits by default.
 const SERVER_TIMEOUT: Duration = Duration::from_secs(2);
 
 pub(super) struct Checkup {
-    needs: Needs,
+    needs: Requirements,
     access: Access,
     alarms: Arc<Board>,
     store: Option<Arc<Store>>,
@@ -27,15 +27,15 @@ pub(super) struct Checkup {
 }
 
 impl Checkup {
-    pub(super) fn new(config: &Config, base: &Foundation, cluster: Option<&Cluster>) -> Self {
+    pub(super) fn new(config: &Config, base: &NodeParts, cluster: Option<&Cluster>) -> Self {
         let (persistence, directory) = (&config.persistence, base.data.path());
         let is_on_disk = matches!(persistence.backend, Backend::Disk);
         let bounds = [persistence.disk.cache, persistence.pending_bytes as u64, persistence.max_retained_bytes as u64];
-        let needs = Needs {
+        let needs = Requirements {
             backlog: config.listeners.0.values().map(|listener| u64::from(listener.backlog)).max().unwrap_or(0),
             max_memory: config.node.max_memory,
             store_memory: is_on_disk.then(|| bounds.iter().fold(0, |sum: u64, bound| sum.saturating_add(*bound))),
-            reserve: persistence.disk.reserve.unwrap_or_else(|| limits::room_to_leave(directory)),
+            reserve: persistence.disk.reserve.unwrap_or_else(|| limits::default_disk_reserve(directory)),
             place: directory.display().to_string(),
         };
         let server = match persistence.backend {
@@ -66,15 +66,15 @@ impl Checkup {
     }
 
     /// All current and expected problems. May block briefly.
-    pub(super) async fn look(self: Arc<Self>) -> Report {
-        let (mut report, probes) = tokio::join!(self.look_at_node(), self.access.probe(SERVER_TIMEOUT));
+    pub(super) async fn run(self: Arc<Self>) -> Report {
+        let (mut report, probes) = tokio::join!(self.check_node(), self.access.probe(SERVER_TIMEOUT));
         report.checked.extend((!probes.is_empty()).then_some("backends for logins and permissions"));
         let failed = probes.into_iter().filter_map(Result::err);
         report.findings.extend(failed.map(|it| doctor::backend(it.key, &it.place, &it.why)));
         report
     }
 
-    async fn look_at_node(&self) -> Report {
+    async fn check_node(&self) -> Report {
         let alarm = |Alarm { name, severity, what, next, .. }: Alarm| Finding {
             check: name,
             severity,
@@ -94,7 +94,7 @@ impl Checkup {
             let (caps, stats) = (store.caps(), store.stats());
             let mean = stats.commit_micros_sum.checked_div(stats.commits).unwrap_or(0);
             found.extend(doctor::latency(caps.name, mean, caps.is_shared));
-            found.extend(doctor::promise(if store.commit() == Commit::None { "none" } else { "" }));
+            found.extend(doctor::check_durability(if store.commit() == Commit::None { "none" } else { "" }));
             checked.extend(["commit latency", "persistence.commit"]);
             // A server that is down has an alarm.
             if let Some(address) = self.server.as_ref().filter(|_| !matches!(stats.state, State::Down(_))) {
@@ -104,11 +104,11 @@ impl Checkup {
         }
         if let Some(cluster) = &self.cluster {
             let up = cluster.members().into_iter().filter(|member| member.state == MemberState::Up);
-            let infos = up.map(|it| Mate { name: it.name, version: it.version, secrets: it.secrets });
+            let infos = up.map(|it| MemberInfo { name: it.name, version: it.version, secrets: it.secrets });
             found.extend(doctor::members(&infos.collect::<Vec<_>>()));
             checked.extend(["versions", "cluster secrets"]);
             if cluster.service().is_replicated() && cluster.members().len() == 2 {
-                found.push(doctor::pair());
+                found.push(doctor::two_node_warning());
             }
         }
         Report { findings: found, checked }

@@ -7,13 +7,13 @@ use brokerd_base::time::wall_nanos;
 use brokerd_cluster::{Cluster, Inputs, RetainedParts, StartError};
 use brokerd_config::Config;
 
-use super::{Foundation, VERSION};
+use super::{NodeParts, VERSION};
 
 /// Starts the cluster of a node with a secret. `has_retained` means that retained messages were restored from an
 /// earlier run.
 pub(super) async fn start(
     config: &Config,
-    base: &Foundation,
+    base: &NodeParts,
     has_retained: bool,
     has_view: bool,
 ) -> Result<Cluster, StartError> {
@@ -26,9 +26,9 @@ pub(super) async fn start(
         generation: base.generation,
         next_generation: Arc::new(move |before| next_generation(&for_generation, before)),
         seeds,
-        remember_seeds: Arc::new(move |seeds| remember(&for_seeds, seeds)),
+        remember_seeds: Arc::new(move |seeds| save_seeds(&for_seeds, seeds)),
         peers: base.data.peers(),
-        remember_peers: Arc::new(move |peers| said(for_peers.remember_peers(peers))),
+        remember_peers: Arc::new(move |peers| log_save_error(for_peers.remember_peers(peers))),
         time: base.time,
         clock: base.clock.clone(),
         index: base.index.clone(),
@@ -39,22 +39,22 @@ pub(super) async fn start(
         version: VERSION.to_owned(),
         alarms: base.alarms.clone(),
         tickets: base.tickets.clone(),
-        has_replicas: super::replicas::are_wanted(config, base),
+        has_replicas: super::replicas::are_enabled(config, base),
         sessions_move: base.store.as_ref().is_some_and(|store| store.caps().is_shared),
     })
     .await?;
     if base.store.is_some() {
         cluster.sessions_survive();
     }
-    if base.keeps_for_itself() && !has_view {
+    if base.has_private_store() && !has_view {
         let data = base.data.clone();
-        cluster.remember_members(data.members(), move |members| said(data.remember_members(members))).await;
+        cluster.remember_members(data.members(), move |members| log_save_error(data.remember_members(members))).await;
     }
     cluster.claims().serve(Arc::new(base.workers.clone()));
     Ok(cluster)
 }
 
-fn retained(base: &Foundation, has_retained: bool) -> RetainedParts {
+fn retained(base: &NodeParts, has_retained: bool) -> RetainedParts {
     let ended = base.store.as_ref().filter(|_| has_retained).map(|_| base.data.high_water());
     let marks = base.data.retained().filter(|_| ended.is_some());
     let (since, horizon) = marks.unwrap_or_else(|| (base.clock.now(), 0));
@@ -70,14 +70,14 @@ fn next_generation(data: &DataDir, before: u64) -> u64 {
     })
 }
 
-fn remember(data: &DataDir, seeds: &[String]) {
-    said(match seeds {
+fn save_seeds(data: &DataDir, seeds: &[String]) {
+    log_save_error(match seeds {
         [] => data.forget_cluster(),
         seeds => seeds.iter().try_for_each(|seed| data.remember_seed(seed)),
     });
 }
 
-fn said(kept: Result<(), datadir::Error>) {
+fn log_save_error(kept: Result<(), datadir::Error>) {
     if let Err(error) = kept {
         tracing::error!(%error, "cannot save the addresses of other nodes");
     }

@@ -14,9 +14,9 @@ const PERIOD: Duration = Duration::from_secs(5);
 /// Nodes remove their own expired sessions. After this additional time, a session has no owner.
 const GRACE: Duration = Duration::from_secs(30);
 /// Limit for one step, both for sessions and for messages.
-const STEP: usize = 1000;
+const BATCH_SIZE: usize = 1000;
 /// The hash of this key selects the responsible node. No client id starts like this.
-const DUTY: &str = "\0expiry";
+const ELECTION_KEY: &str = "\0expiry";
 
 pub(super) struct Expirer {
     pub(super) store: Arc<Store>,
@@ -29,21 +29,22 @@ pub(super) struct Expirer {
 impl Expirer {
     pub(super) async fn run(self, stop: CancellationToken) {
         while tokio::time::timeout(PERIOD, stop.cancelled()).await.is_err() {
-            let is_ours = self.cluster.as_ref().is_none_or(|cluster| cluster.claims().successor(DUTY) == self.node);
+            let is_ours =
+                self.cluster.as_ref().is_none_or(|cluster| cluster.claims().successor(ELECTION_KEY) == self.node);
             if !is_ours {
                 continue;
             }
-            if let Some(Err(error)) = stop.run_until_cancelled(self.round()).await {
+            if let Some(Err(error)) = stop.run_until_cancelled(self.sweep()).await {
                 tracing::debug!(%error, "cannot remove expired data from the store yet");
             }
         }
     }
 
-    async fn round(&self) -> Result<(), StoreError> {
+    async fn sweep(&self) -> Result<(), StoreError> {
         let now = time::wall().saturating_sub(GRACE);
         let now = u64::try_from(now.as_millis()).unwrap_or_default();
         loop {
-            let expired = self.store.expire(now, STEP).await?;
+            let expired = self.store.expire(now, BATCH_SIZE).await?;
             self.counters.add(Metric::StoreSessionsExpired, expired.sessions.len() as u64);
             self.counters.add(Metric::StoreMessagesExpired, expired.messages.len() as u64);
             if expired.is_round {
@@ -62,7 +63,7 @@ pub(super) mod tests {
     use super::*;
 
     /// Stores a session of a node that never returns. `gone_for` is the time in seconds since its client disconnected.
-    pub(in crate::broker) async fn leave(store: &Store, client_id: &str, expiry: u32, gone_for: u64) {
+    pub(in crate::broker) async fn store_orphan(store: &Store, client_id: &str, expiry: u32, gone_for: u64) {
         let claim = Claim { client_id: client_id.into(), epoch: 1, node: "gone".into(), is_clean: false, held: None };
         let sid = store.claim(claim).await.unwrap().sid;
         let now = time::wall_millis();
@@ -95,14 +96,14 @@ pub(super) mod tests {
             ("never-ends", u32::MAX, 1_000_000),
             ("connected", 1, 0),
         ] {
-            leave(&store, client_id, expiry, gone_for).await;
+            store_orphan(&store, client_id, expiry, gone_for).await;
         }
         for number in 0..2_500 {
-            leave(&store, &format!("old-{number}"), 1, 1_000).await;
+            store_orphan(&store, &format!("old-{number}"), 1, 1_000).await;
         }
         let counters = Metrics::default().block();
         let expirer = Expirer { store: store.clone(), cluster: None, node: "n".into(), counters: counters.clone() };
-        expirer.round().await.unwrap();
+        expirer.sweep().await.unwrap();
         let mut left = Vec::new();
         let mut after = None;
         loop {

@@ -4,13 +4,13 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use brokerd_access::auth::{Access, Silent};
-use brokerd_base::alarms::{Board, Description, Found, named};
+use brokerd_access::auth::{Access, FailingSource};
+use brokerd_base::alarms::{AlarmCause, Board, Description, command_with_name};
 use brokerd_engine::worker::Workers;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
-const TELL: Duration = Duration::from_secs(1);
+const REPORT_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Runs until the node stops. Also reloads the token keys periodically.
 pub(super) async fn run(access: Access, workers: Workers, alarms: Arc<Board>, stop: CancellationToken) {
@@ -22,7 +22,7 @@ pub(super) async fn run(access: Access, workers: Workers, alarms: Arc<Board>, st
     let tell = async {
         loop {
             alarms.report("access", access.silent().iter().map(alarm).collect(), Instant::now());
-            tokio::time::sleep(TELL).await;
+            tokio::time::sleep(REPORT_INTERVAL).await;
         }
     };
     tokio::select! {
@@ -34,8 +34,8 @@ pub(super) async fn run(access: Access, workers: Workers, alarms: Arc<Board>, st
     }
 }
 
-fn alarm(silent: &Silent) -> Found {
-    let Silent { key, place, why } = silent;
+fn alarm(silent: &FailingSource) -> AlarmCause {
+    let FailingSource { key, place, why } = silent;
     let (name, what) = if key.starts_with("authz.") || *key == "auth.acl_file" {
         let statement = format!("permissions cannot be checked with `{key}`: {why}");
         (
@@ -49,7 +49,7 @@ fn alarm(silent: &Silent) -> Found {
     let show = "brokerctl conf show";
     let next = match key.strip_suffix(".query") {
         Some(section) => format!("{show} {section}"),
-        None => named(if place.contains("://") { "curl -i" } else { "ls -l" }, place, show),
+        None => command_with_name(if place.contains("://") { "curl -i" } else { "ls -l" }, place, show),
     };
-    Found::warning(name, place, what, next)
+    AlarmCause::warning(name, place, what, next)
 }

@@ -12,14 +12,14 @@ use brokerd_base::registry::Boxed;
 use brokerd_cluster::{AskError, Cluster, JoinError, Member};
 use brokerd_config::Config;
 use brokerd_engine::listener::{Listener, Listeners, State};
-use brokerd_engine::worker::{Reviewed, Workers};
+use brokerd_engine::worker::{ReviewCounts, Workers};
 use brokerd_handoff::{Departure, Handoff, View};
 use bytes::Bytes;
 
 use super::checkup::Checkup;
 use super::import::Importer;
 use super::reload::ReloadLock;
-use super::{Foundation, Reread, VERSION};
+use super::{NodeParts, Reread, VERSION};
 use crate::sys::{Figures, Sources, Sys, heap};
 
 pub(super) struct Membership {
@@ -61,7 +61,7 @@ impl Nodes for Membership {
     }
 }
 
-pub(super) fn listeners(config: &Config, base: &Foundation) -> anyhow::Result<Arc<Listeners>> {
+pub(super) fn listeners(config: &Config, base: &NodeParts) -> anyhow::Result<Arc<Listeners>> {
     let listeners = Listeners::bind(&config.listeners, Arc::new(base.workers.clone()), base.tickets.clone())?;
     let listeners = Arc::new(listeners.with_data_dir(base.data.path()));
     let weak = Arc::downgrade(&listeners);
@@ -69,7 +69,7 @@ pub(super) fn listeners(config: &Config, base: &Foundation) -> anyhow::Result<Ar
     Ok(listeners)
 }
 
-pub(super) fn info(base: &Foundation) -> NodeInfo {
+pub(super) fn info(base: &NodeParts) -> NodeInfo {
     NodeInfo {
         name: base.name.clone(),
         version: VERSION.to_owned(),
@@ -104,7 +104,7 @@ pub(super) async fn reload_access(
     ])
 }
 
-pub(super) fn log_access(loaded: Loaded, reviewed: Reviewed) {
+pub(super) fn log_access(loaded: Loaded, reviewed: ReviewCounts) {
     tracing::info!(?loaded, ?reviewed, "reloaded users and rules");
 }
 
@@ -131,7 +131,7 @@ pub(super) fn exchange_secrets(cluster: &Cluster, config: &Config) -> Result<Str
     Ok(ids)
 }
 
-pub(super) fn local(base: &Foundation, listeners: &Arc<Listeners>) -> LocalParts {
+pub(super) fn local(base: &NodeParts, listeners: &Arc<Listeners>) -> LocalParts {
     let (access, workers, lock) = (base.access.clone(), base.workers.clone(), base.reload_lock.clone());
     let (control, retained, delaying) = (listeners.clone(), base.retained.clone(), base.workers.clone());
     let (index, deletions, forgotten) = (base.index.clone(), base.retained.clone(), base.retained.clone());
@@ -168,14 +168,14 @@ pub(super) fn local(base: &Foundation, listeners: &Arc<Listeners>) -> LocalParts
     }
 }
 
-pub(super) fn stored_data(base: &Foundation, import: Arc<Importer>) -> StoredData {
+pub(super) fn stored_data(base: &NodeParts, import: Arc<Importer>) -> StoredData {
     StoredData {
         workers: base.workers.clone(),
         retained: base.retained.clone(),
         store: base.store.clone(),
         time: base.time,
         node: base.name.clone(),
-        rest: grpc::Rest::default(),
+        rest: grpc::Remainders::default(),
         import,
     }
 }
@@ -205,12 +205,7 @@ impl HandOver for Peers {
 
 /// Creates the drain. It moves offline sessions to other nodes only if each node has its own store. In a shared store
 /// they stay, and others take them over once this node is gone.
-pub(super) fn drain(
-    config: &Config,
-    base: &Foundation,
-    cluster: Option<&Cluster>,
-    listeners: &Arc<Listeners>,
-) -> Drain {
+pub(super) fn drain(config: &Config, base: &NodeParts, cluster: Option<&Cluster>, listeners: &Arc<Listeners>) -> Drain {
     let is_shared = base.store.as_ref().is_some_and(|store| store.caps().is_shared);
     let peers = cluster.filter(|_| !is_shared).cloned();
     let sessions = peers.map(|cluster| Arc::new(Peers { workers: base.workers.clone(), cluster }) as Arc<dyn HandOver>);
@@ -226,7 +221,7 @@ pub(super) fn drain(
 
 pub(super) fn outside(
     config: &Config,
-    base: &Foundation,
+    base: &NodeParts,
     cluster: Option<&Cluster>,
     handoff: Option<Arc<Handoff>>,
     drain: &Drain,
@@ -247,11 +242,11 @@ pub(super) fn outside(
         node: base.name.clone(),
         reload_secrets: Box::new(move || Box::pin(reload_secrets(ours.clone(), reread.clone(), lock.clone()))),
         listing: grpc::Listing::default(),
-        doctor: Box::new(move || Box::pin(look.clone().look())),
+        doctor: Box::new(move || Box::pin(look.clone().run())),
     }
 }
 
-pub(super) fn sys(base: &Foundation, this_node: Arc<ThisNode>, listeners: &Arc<Listeners>) -> Sys {
+pub(super) fn sys(base: &NodeParts, this_node: Arc<ThisNode>, listeners: &Arc<Listeners>) -> Sys {
     let (workers, retained, listeners) = (base.workers.clone(), base.retained.clone(), listeners.clone());
     let gather = move || -> Pin<Box<dyn Future<Output = Figures> + Send>> {
         let (this_node, workers) = (this_node.clone(), workers.clone());

@@ -8,28 +8,28 @@ use brokerd_base::registry::Clock;
 use store::{Batch, Op, Retained, Stamp, Store, StoreError};
 use tokio::time::{Instant, MissedTickBehavior};
 
-const BEAT: Duration = Duration::from_secs(1);
+const INTERVAL: Duration = Duration::from_secs(1);
 /// A node without a new heartbeat for this time counts as silent.
-const SILENCE: Duration = Duration::from_millis(2_500);
+const TIMEOUT: Duration = Duration::from_millis(2_500);
 /// Heartbeats are stored like deleted retained messages. Their names contain a wildcard, so no client can publish to
 /// them.
-const TOPICS: &str = "+/node/";
+const TOPIC_PREFIX: &str = "+/node/";
 /// The start of every heartbeat name, which is not a valid topic. Stores keep these names together, directly after it.
-const FIRST: &str = "+";
-const PAGE: usize = 256;
+const SCAN_START: &str = "+";
+const PAGE_SIZE: usize = 256;
 
 /// Writes heartbeats while it is polled. If the store fails, the node rightly counts as silent.
-pub(super) async fn beat(store: &Store, node: &str, clock: &Clock) {
-    let topic: Box<str> = format!("{TOPICS}{node}").into();
+pub(super) async fn run_writer(store: &Store, node: &str, clock: &Clock) {
+    let topic: Box<str> = format!("{TOPIC_PREFIX}{node}").into();
     // The store accepts only increasing stamps, even if this node's clock was set back.
     let mut last = 0;
-    let mut interval = tokio::time::interval(BEAT);
+    let mut interval = tokio::time::interval(INTERVAL);
     interval.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {
         interval.tick().await;
         if last == 0 {
             let mut heartbeats = Heartbeats::default();
-            let looked = heartbeats.look(store).await;
+            let looked = heartbeats.poll(store).await;
             last = heartbeats.seen.get(node).map_or(0, |(stamp, _)| stamp.hlc);
             if looked.is_err() {
                 continue; // the store would not accept a heartbeat either
@@ -46,27 +46,27 @@ pub(super) async fn beat(store: &Store, node: &str, clock: &Clock) {
 #[derive(Default)]
 pub(super) struct Heartbeats {
     seen: BTreeMap<String, (Stamp, Instant)>,
-    last: Option<Instant>,
+    last_poll: Option<Instant>,
 }
 
 impl Heartbeats {
-    pub(super) async fn look(&mut self, store: &Store) -> Result<(), StoreError> {
-        if self.last.is_some_and(|last| last.elapsed() < BEAT) {
+    pub(super) async fn poll(&mut self, store: &Store) -> Result<(), StoreError> {
+        if self.last_poll.is_some_and(|last| last.elapsed() < INTERVAL) {
             return Ok(());
         }
-        self.last = Some(Instant::now());
-        let mut after = Some(FIRST.into());
+        self.last_poll = Some(Instant::now());
+        let mut after = Some(SCAN_START.into());
         while after.is_some() {
-            let page = store.scan_retained(after, PAGE).await?;
-            let are_more = page.items.iter().all(|sign| sign.topic.starts_with(FIRST));
+            let page = store.scan_retained(after, PAGE_SIZE).await?;
+            let are_more = page.items.iter().all(|sign| sign.topic.starts_with(SCAN_START));
             after = page.next.filter(|_| are_more);
-            page.items.iter().for_each(|sign| self.see(sign));
+            page.items.iter().for_each(|sign| self.record(sign));
         }
         Ok(())
     }
 
-    fn see(&mut self, sign: &Retained) {
-        let Some(node) = sign.topic.strip_prefix(TOPICS) else { return };
+    fn record(&mut self, sign: &Retained) {
+        let Some(node) = sign.topic.strip_prefix(TOPIC_PREFIX) else { return };
         let now = Instant::now();
         let known = self.seen.entry(node.to_owned()).or_insert((sign.stamp, now));
         if known.0 < sign.stamp {
@@ -80,7 +80,7 @@ impl Heartbeats {
 
     /// Whether a node no longer writes. This includes nodes without any heartbeat.
     pub(super) fn is_silent(&self, node: &str) -> bool {
-        self.seen.get(node).is_none_or(|(_, since)| since.elapsed() >= SILENCE)
+        self.seen.get(node).is_none_or(|(_, since)| since.elapsed() >= TIMEOUT)
     }
 }
 
@@ -95,27 +95,27 @@ mod tests {
         let here = tokio::runtime::Handle::current();
         let store = Store::remote(store::shared_memory(), store::Settings::default(), &here);
         let sign = async |node: &str, hlc| {
-            let (topic, stamp) = (format!("{TOPICS}{node}").into(), Stamp { hlc, node: 0 });
+            let (topic, stamp) = (format!("{TOPIC_PREFIX}{node}").into(), Stamp { hlc, node: 0 });
             let ops = vec![Op::PutRetained { topic, stamp, message: None, expires_at: None }];
             store.submit(Batch { ops, done: Box::new(|result| drop(result.unwrap())) }).unwrap();
             store.flush().await.unwrap();
         };
-        for number in 0..2 * PAGE {
+        for number in 0..2 * PAGE_SIZE {
             sign(&format!("gone-{number}"), 1).await;
         }
         sign("here", 1).await;
         let mut heartbeats = Heartbeats::default();
         assert!(heartbeats.is_silent("here"), "never seen");
         for second in 2..6 {
-            heartbeats.look(&store).await.unwrap();
+            heartbeats.poll(&store).await.unwrap();
             assert!(!heartbeats.is_silent("here"));
-            tokio::time::advance(BEAT).await;
+            tokio::time::advance(INTERVAL).await;
             sign("here", second).await;
         }
-        heartbeats.look(&store).await.unwrap();
+        heartbeats.poll(&store).await.unwrap();
         assert!(!heartbeats.is_silent("here") && heartbeats.is_silent("gone-1"));
-        tokio::time::advance(SILENCE).await;
-        heartbeats.look(&store).await.unwrap();
+        tokio::time::advance(TIMEOUT).await;
+        heartbeats.poll(&store).await.unwrap();
         assert!(heartbeats.is_silent("here"));
     }
 }

@@ -14,7 +14,7 @@ use std::time::Duration;
 
 use brokerd_access::auth::Principal;
 use brokerd_admin::grpc::{Import, Imported, Spool};
-use brokerd_base::registry::{Boxed, Clock, Owners};
+use brokerd_base::registry::{Boxed, Clock, LocalSessions};
 use brokerd_base::retain::Retained;
 use brokerd_base::time::NodeClock;
 use brokerd_cluster::{Cluster, MemberState};
@@ -29,14 +29,14 @@ use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 
 use super::restore::{Restore, Tables, count_rules};
-use super::{Foundation, keep};
+use super::{NodeParts, persistence};
 
 /// An archive that is being uploaded.
-const PARTIAL: &str = "import.partial";
+const PARTIAL_FILE: &str = "import.partial";
 /// A checked archive that is being imported.
-const CHECKED: &str = "import.archive";
+const CHECKED_FILE: &str = "import.archive";
 const NO_STORE: &str = "`persistence.backend = memory` stores nothing: configure a persistent store on this node";
-const PAGE: usize = 1000;
+const PAGE_SIZE: usize = 1000;
 /// How long an import waits for the end of the node's start.
 const START_TIMEOUT: Duration = Duration::from_secs(60);
 /// Clients and timers resume after this time, even if the archive is not completely stored yet.
@@ -51,12 +51,12 @@ pub(super) struct Importer {
     node: String,
     directory: PathBuf,
     time: NodeClock,
-    one: Arc<Semaphore>,
+    permit: Arc<Semaphore>,
     clock: Arc<Clock>,
     has_presence: bool,
     has_started: CancellationToken,
     /// The stamp of the node's start, if it had no client data then, and has imported none since.
-    new_since: Mutex<Option<u64>>,
+    empty_since: Mutex<Option<u64>>,
     is_pausing: AtomicBool,
 }
 
@@ -68,7 +68,7 @@ struct Written {
 }
 
 impl Importer {
-    pub(super) fn new(config: &Config, base: &Foundation, cluster: Option<&Cluster>) -> Self {
+    pub(super) fn new(config: &Config, base: &NodeParts, cluster: Option<&Cluster>) -> Self {
         Self {
             store: base.store.clone(),
             workers: base.workers.clone(),
@@ -78,19 +78,19 @@ impl Importer {
             node: base.name.clone(),
             directory: base.data.path().to_owned(),
             time: base.time,
-            one: Arc::new(Semaphore::new(1)),
+            permit: Arc::new(Semaphore::new(1)),
             clock: base.clock.clone(),
             has_presence: config.mqtt.presence,
             has_started: CancellationToken::new(),
-            new_since: Mutex::default(),
+            empty_since: Mutex::default(),
             is_pausing: AtomicBool::new(false),
         }
     }
 
     /// Call this when the node has loaded its store, and before bridges or clients can add to it.
-    pub(super) async fn note_contents(&self) {
-        let is_empty = self.loaded().await == [0; 3];
-        *self.new_since.lock() = is_empty.then(|| self.clock.now());
+    pub(super) async fn record_if_empty(&self) {
+        let is_empty = self.count_loaded().await == [0; 3];
+        *self.empty_since.lock() = is_empty.then(|| self.clock.now());
     }
 
     /// Lets imports begin. The bridges and rules must be in force.
@@ -103,7 +103,7 @@ impl Importer {
     }
 
     /// Counts the sessions of clients, and the retained and delayed messages.
-    async fn loaded(&self) -> [u64; 3] {
+    async fn count_loaded(&self) -> [u64; 3] {
         [
             self.workers.count_clients().await.total,
             self.retained.counts().messages as u64,
@@ -112,11 +112,11 @@ impl Importer {
     }
 
     /// `latest_stamp` is that of the archive, or 0 before its upload.
-    async fn obstacle(&self, latest_stamp: u64) -> Result<Option<String>, StoreError> {
+    async fn why_refused(&self, latest_stamp: u64) -> Result<Option<String>, StoreError> {
         if timeout(START_TIMEOUT, self.has_started.cancelled()).await.is_err() {
             return Ok(Some("the node is still starting: see `brokerctl status`".into()));
         }
-        if self.directory.join(CHECKED).exists() {
+        if self.directory.join(CHECKED_FILE).exists() {
             return Ok(Some("an earlier import is not complete: restart the node to finish it".into()));
         }
         if self.store.as_ref().is_some_and(|store| store.state() != State::Ok) {
@@ -129,8 +129,8 @@ impl Importer {
             return Ok(Some(format!("`{}` is up: import into a single node, then let the others join", other.name)));
         }
         // Devices reconnect to a new node before anybody can import. But a node that is older than the backup is in use.
-        let new_since = self.new_since.lock().filter(|since| *since > latest_stamp);
-        let [sessions, retained, delayed] = if new_since.is_some() { [0; 3] } else { self.loaded().await };
+        let new_since = self.empty_since.lock().filter(|since| *since > latest_stamp);
+        let [sessions, retained, delayed] = if new_since.is_some() { [0; 3] } else { self.count_loaded().await };
         let sessions = if sessions > 0 { sessions } else { self.stored_before(new_since.unwrap_or(u64::MAX)).await? };
         Ok(not_empty([sessions, retained, delayed]))
     }
@@ -139,9 +139,9 @@ impl Importer {
     async fn stored_before(&self, stamp: u64) -> Result<u64, StoreError> {
         let (mut count, mut after) = (0, None);
         while let Some(store) = &self.store {
-            let page = store.scan_sessions(after, PAGE, false).await?;
+            let page = store.scan_sessions(after, PAGE_SIZE, false).await?;
             let records = page.items.iter().filter(|head| head.epoch < stamp).filter_map(|head| head.record.as_ref());
-            count += records.filter(|record| !is_of_bridge(record)).count() as u64;
+            count += records.filter(|record| !is_bridge_session(record)).count() as u64;
             after = page.next;
             if after.is_none() {
                 break;
@@ -151,7 +151,7 @@ impl Importer {
     }
 
     /// `rules` counts the rows of `contents.identities` that are stored rules.
-    fn lacks(&self, contents: &Contents, rules: u64) -> Option<String> {
+    fn why_unsupported(&self, contents: &Contents, rules: u64) -> Option<String> {
         let Contents { sessions, retained, delayed, identities, .. } = *contents;
         let has_use = self.tables.users.is_some() || rules > 0;
         if self.store.is_none() && (sessions + retained + delayed > 0 || !has_use) {
@@ -184,18 +184,18 @@ impl Importer {
             0 => 0,
             _ => count_rules(archive).await.map_err(|error| error.to_string())?,
         };
-        self.lacks(&checked.contents, rules).map_or(Ok(checked), Err)
+        self.why_unsupported(&checked.contents, rules).map_or(Ok(checked), Err)
     }
 
     /// From now on, a start finishes the import of this archive.
     fn accept(&self, archive: &Path) -> io::Result<()> {
-        fs::rename(archive, self.directory.join(CHECKED))?;
+        fs::rename(archive, self.directory.join(CHECKED_FILE))?;
         File::open(&self.directory)?.sync_all()
     }
 
     async fn import(&self, archive: PathBuf) -> Result<Imported, String> {
         let checked = self.check(&archive).await?;
-        if let Some(why) = self.obstacle(checked.latest_stamp()).await.map_err(|error| error.to_string())? {
+        if let Some(why) = self.why_refused(checked.latest_stamp()).await.map_err(|error| error.to_string())? {
             return Err(why);
         }
         self.accept(&archive).map_err(|error| error.to_string())?;
@@ -221,11 +221,11 @@ impl Importer {
         self.workers.commit().await; // a session that has just ended would keep its archived version out of the store
         let written = self.write(checked, present).await.map_err(|error| {
             if !self.workers.is_stopping() {
-                let _ = fs::remove_file(self.directory.join(CHECKED)); // or else the next start tries again
+                let _ = fs::remove_file(self.directory.join(CHECKED_FILE)); // or else the next start tries again
             }
             error.to_string()
         })?;
-        *self.new_since.lock() = None;
+        *self.empty_since.lock() = None;
         let mut imported =
             self.load(written).await.map_err(|error| format!("{error}: restart the node to finish the import"))?;
         imported.contents.identities = identities;
@@ -235,7 +235,7 @@ impl Importer {
 
     /// Writes everything into the stores, or nothing. Uses a separate thread, because it reads the archive meanwhile.
     async fn write(&self, checked: Checked, present: HashSet<Arc<str>>) -> Result<Written, ArchiveError> {
-        let path = self.directory.join(CHECKED);
+        let path = self.directory.join(CHECKED_FILE);
         let tables = match checked.contents.identities {
             0 => Restore::default(),
             _ => Restore::begin(self.tables.clone(), &path).await?,
@@ -248,7 +248,7 @@ impl Importer {
         match blocking(apply).await {
             Ok((applied, skipped)) => Ok(Written { applied, skipped: Some(skipped), tables }),
             Err(error) => {
-                tables.give_up().await;
+                tables.roll_back().await;
                 Err(error)
             }
         }
@@ -262,10 +262,10 @@ impl Importer {
             None => None,
         };
         for kept in applied.retained {
-            keep::retain(&self.retained, &self.time.read(), kept);
+            persistence::retain(&self.retained, &self.time.read(), kept);
         }
         let sessions = self.load_sessions(applied.sids.into_iter().collect()).await?;
-        tables.take_up().await?;
+        tables.commit().await?;
         drop(reviews_wait);
         self.load_delayed(applied.delayed).await;
         if let Some(identities) = self.tables.users.as_ref().filter(|_| has_clients) {
@@ -282,9 +282,9 @@ impl Importer {
         let (mut count, mut after) = (0, None);
         while let Some(store) = &self.store {
             let mut restored = self.empty_parts();
-            let page = store.scan_sessions(after, PAGE, true).await?;
+            let page = store.scan_sessions(after, PAGE_SIZE, true).await?;
             for head in page.items.into_iter().filter(|head| sids.contains(&head.sid)) {
-                count += u64::from(!head.record.as_ref().is_some_and(is_of_bridge));
+                count += u64::from(!head.record.as_ref().is_some_and(is_bridge_session));
                 restored[usize::from(self.workers.worker_of(&head.client_id))].sessions.push(head);
             }
             self.workers.take_up(restored).await;
@@ -318,19 +318,19 @@ impl Importer {
             self.workers.publish_interrupted().await;
         }
         commit(&self.workers).await?;
-        fs::remove_file(self.directory.join(CHECKED))?;
+        fs::remove_file(self.directory.join(CHECKED_FILE))?;
         Ok(File::open(&self.directory)?.sync_all()?)
     }
 }
 
 impl Import for Importer {
     fn begin(&self) -> Option<Spool> {
-        let permit = self.one.clone().try_acquire_owned().ok()?;
-        Some(Spool { path: self.directory.join(PARTIAL), permit })
+        let permit = self.permit.clone().try_acquire_owned().ok()?;
+        Some(Spool { path: self.directory.join(PARTIAL_FILE), permit })
     }
 
     fn refusal(&self) -> Boxed<'_, Option<String>> {
-        Box::pin(async { self.obstacle(0).await.unwrap_or_else(|error| Some(error.to_string())) })
+        Box::pin(async { self.why_refused(0).await.unwrap_or_else(|error| Some(error.to_string())) })
     }
 
     fn take(&self, archive: PathBuf) -> Boxed<'_, Result<Imported, String>> {
@@ -347,7 +347,7 @@ fn not_empty([sessions, retained, delayed]: [u64; 3]) -> Option<String> {
     })
 }
 
-fn is_of_bridge(record: &SessionRecord) -> bool {
+fn is_bridge_session(record: &SessionRecord) -> bool {
     record.principal.as_deref().is_some_and(|name| Principal::User(name.into()).is_bridge())
 }
 

@@ -4,44 +4,44 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use brokerd_base::retain::{Keeper, Retained};
-use brokerd_base::time::Gap;
-use brokerd_engine::worker::{CameBack, Restored, Workers};
+use brokerd_base::retain::{Retained, RetainedWriter};
+use brokerd_base::time::ClockGap;
+use brokerd_engine::worker::{Restored, RestoredSession, Workers};
 use tokio_util::sync::CancellationToken;
 
-use super::Foundation;
+use super::NodeParts;
 
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// After this time, the clock counts as correct, and must have been ahead before.
 const TIMEOUT: Duration = Duration::from_secs(86_400);
 
 pub(super) struct LateClock {
-    gap: Arc<Gap>,
+    gap: Arc<ClockGap>,
     retained: Arc<Retained>,
     /// `None` if other nodes read the same store.
-    keeper: Option<Arc<dyn Keeper>>,
+    keeper: Option<Arc<dyn RetainedWriter>>,
     workers: Workers,
     /// The change number of the last restored retained message.
     serial: u64,
-    sessions: Vec<Vec<CameBack>>,
+    sessions: Vec<Vec<RestoredSession>>,
 }
 
 impl LateClock {
     /// Call this before any client connects.
-    pub(super) fn new(base: &Foundation, gap: Arc<Gap>, restored: &[Restored], serial: u64) -> Self {
+    pub(super) fn new(base: &NodeParts, gap: Arc<ClockGap>, restored: &[Restored], serial: u64) -> Self {
         let clock = base.time.read();
         let one = |head: &store::SessionHead| {
             let record = head.record.as_ref()?;
             let detached_at = record.detached_at.map(|at| clock.to_time(at));
             // The record may be older than the queue.
             let last_seq = head.queue.iter().map(|waiting| waiting.seq).max().unwrap_or(0);
-            Some(CameBack { sid: head.sid, detached_at, last_seq })
+            Some(RestoredSession { sid: head.sid, detached_at, last_seq })
         };
         let restored_sessions = |of: &Restored| of.sessions.iter().filter_map(one).collect();
         Self {
             gap,
             retained: base.retained.clone(),
-            keeper: base.retained_keeper().filter(|_| base.keeps_for_itself()),
+            keeper: base.retained_keeper().filter(|_| base.has_private_store()),
             workers: base.workers.clone(),
             serial,
             sessions: restored.iter().map(restored_sessions).collect(),

@@ -5,24 +5,24 @@ mod bridging;
 mod checkup;
 mod clustered;
 
-mod ending;
 mod expiry;
 mod external_auth;
 mod glue;
 mod heartbeats;
 mod import;
-mod keep;
 mod late_clock;
-mod opening;
+mod open_store;
+mod persistence;
 mod ready;
 mod reload;
 mod replicas;
 mod restore;
-mod ruling;
+mod rule_engine;
 mod scale_in;
-mod table;
+mod shutdown;
 mod tasks;
 mod upkeep;
+mod user_db;
 mod watch;
 
 use std::pin::Pin;
@@ -34,37 +34,37 @@ use brokerd_access::auth::{Access, Mechanism};
 use brokerd_access::identities::Identities;
 use brokerd_admin::drain::Drain;
 use brokerd_admin::grpc::{
-    Admin, AdminParts, AlarmHistory, Asker, Bridging, Nodes, ReloadMode, Reloaded, Reloading, ThisNode,
+    Admin, AdminParts, AlarmHistory, Asker, BridgeControl, Nodes, ReloadMode, Reloaded, Reloading, ThisNode,
 };
-use brokerd_admin::health::{Health, Sign, Subject};
+use brokerd_admin::health::{Health, Readiness, Subject};
 use brokerd_base::alarms::{Board, Repeats};
 use brokerd_base::audit::Audit;
 use brokerd_base::datadir::{self, DataDir, Entry};
 use brokerd_base::limits;
 use brokerd_base::metrics::Metrics;
 use brokerd_base::overload::Overload;
-use brokerd_base::registry::{Clock, Elsewhere, OnlyHere};
+use brokerd_base::registry::{Clock, ClusterRegistry, StandaloneRegistry};
 use brokerd_base::retain::{self, Retained};
-use brokerd_base::router::{self, Alone, Forward, Index};
+use brokerd_base::router::{self, Forward, Index, StandaloneForward};
 use brokerd_base::tickets::Tickets;
-use brokerd_base::time::{self, Gap, NodeClock, wall_nanos};
+use brokerd_base::time::{self, ClockGap, NodeClock, wall_nanos};
 use brokerd_cluster::Cluster;
 use brokerd_config::{self as config, Config};
 use brokerd_connectors::Bridges;
 use brokerd_engine::listener::{Listeners, Service};
-use brokerd_engine::worker::{Parts, Restored, Workers};
+use brokerd_engine::worker::{Dependencies, Restored, Workers};
 use brokerd_handoff::Handoff;
 use brokerd_http::Http;
 pub(crate) use import::at_start::prepare_restore;
 pub use reload::Origin;
-pub use ruling::rule_metrics;
+pub use rule_engine::rule_metrics;
 use store::Store;
 use tokio_util::sync::{CancellationToken, DropGuard};
 use tokio_util::task::TaskTracker;
 pub use watch::Gauge;
 
 use self::late_clock::LateClock;
-use self::reload::{Reached, ReloadLock, Reloader};
+use self::reload::{ReloadLock, ReloadTargets, Reloader};
 use crate::sys::{self, Sys};
 
 pub const VERSION: &str = env!("CARGO_PKG_VERSION");
@@ -97,7 +97,7 @@ pub struct Broker {
 pub type Reread = Arc<dyn Fn() -> Result<Config, Vec<config::Problem>> + Send + Sync>;
 
 #[derive(Default)]
-pub struct Given {
+pub struct StartOptions {
     /// Mechanisms of enhanced authentication besides SCRAM-SHA-256.
     pub mechanisms: Vec<Arc<dyn Mechanism>>,
     /// Replaces the configured store. Several nodes of a process can share one.
@@ -112,7 +112,7 @@ pub struct Given {
     pub memory: Option<Gauge>,
 }
 
-struct Foundation {
+struct NodeParts {
     name: String,
     generation: u64,
     data: Arc<DataDir>,
@@ -127,9 +127,9 @@ struct Foundation {
     workers: Workers,
     store: Option<Arc<Store>>,
     time: NodeClock,
-    gap: Option<Arc<Gap>>,
+    gap: Option<Arc<ClockGap>>,
     /// Cancelled when this node is a member of its cluster. The workers wait for that.
-    begins: CancellationToken,
+    joined: CancellationToken,
     alarms: Arc<Board>,
     alarm_history: Arc<AlarmHistory>,
     reread: Option<Reread>,
@@ -138,7 +138,7 @@ struct Foundation {
     overload: Arc<Overload>,
     tickets: Tickets,
     /// The status for health checks until the node serves.
-    sign: Sign,
+    readiness: Readiness,
 }
 
 impl Broker {
@@ -148,14 +148,14 @@ impl Broker {
     /// # Errors
     /// If a resource is unavailable. The message names its key.
     pub async fn start(config: &Config, waiting: impl FnOnce(&Self)) -> anyhow::Result<Self> {
-        Self::start_with(config, Given::default(), waiting).await
+        Self::start_with(config, StartOptions::default(), waiting).await
     }
 
     /// Like [`Self::start`], with additional options.
     ///
     /// # Errors
     /// Like [`Self::start`].
-    pub async fn start_with(config: &Config, given: Given, waiting: impl FnOnce(&Self)) -> anyhow::Result<Self> {
+    pub async fn start_with(config: &Config, given: StartOptions, waiting: impl FnOnce(&Self)) -> anyhow::Result<Self> {
         Self::start_boxed(config, given, Box::new(waiting)).await
     }
 
@@ -163,29 +163,33 @@ impl Broker {
     /// it.
     fn start_boxed<'a>(
         config: &'a Config,
-        given: Given,
+        given: StartOptions,
         waiting: Box<dyn FnOnce(&Self) + 'a>,
     ) -> Pin<Box<dyn Future<Output = anyhow::Result<Self>> + 'a>> {
         Box::pin(Self::build(config, given, waiting))
     }
 
-    async fn build(config: &Config, mut given: Given, waiting: Box<dyn FnOnce(&Self) + '_>) -> anyhow::Result<Self> {
+    async fn build(
+        config: &Config,
+        mut given: StartOptions,
+        waiting: Box<dyn FnOnce(&Self) + '_>,
+    ) -> anyhow::Result<Self> {
         let health = bind_health(config)?;
         let http = Arc::new(Http::start(config).map_err(anyhow::Error::msg)?.map(OnceLock::from).unwrap_or_default());
         let taken = given.memory.take().unwrap_or_else(|| Box::new(limits::resident));
         let (settings, origin) = (std::mem::take(&mut given.settings), given.origin.take());
-        let mut base = Foundation::build(config, given, health.as_ref().map(Health::sign).unwrap_or_default())?;
+        let mut base = NodeParts::build(config, given, health.as_ref().map(Health::sign).unwrap_or_default())?;
         let listeners = glue::listeners(config, &base)?;
         let admin_tls = config.admin.tls.as_ref().map(Service::of_admin).transpose().map_err(anyhow::Error::msg)?;
         listeners.look_after(http.get().and_then(Http::certificate).into_iter().chain(&admin_tls).cloned());
         try_addresses(config).await?;
         base.open_store(config).await?;
         let unfinished_import = import::at_start::Unfinished::begin(config, &base).await?;
-        let retained = keep::retained(&base).await?;
+        let retained = persistence::load_retained(&base).await?;
         let serial = base.retained.serial();
-        replicas::tidy(config, &base).await?;
+        replicas::remove_stale(config, &base).await?;
         let view = replicas::saved_view(&base.data)?;
-        let held = if replicas::are_wanted(config, &base) { Some(replicas::open(config).await) } else { None };
+        let held = if replicas::are_enabled(config, &base) { Some(replicas::open(config).await) } else { None };
         let cluster = match config.cluster.secret {
             Some(_) => Some(clustered::start(config, &base, retained > 0, view.is_some()).await?),
             None => None,
@@ -195,9 +199,9 @@ impl Broker {
             None => None,
         };
         let peers =
-            cluster.as_ref().and_then(|cluster| table::share(base.identities.as_ref(), &base.stored_rules, cluster));
-        ruling::load(&base.stored_rules, base.workers.rulebook()).await;
-        let restored = keep::restore(&base, handoff.is_some()).await?;
+            cluster.as_ref().and_then(|cluster| user_db::share(base.identities.as_ref(), &base.stored_rules, cluster));
+        rule_engine::load(&base.stored_rules, base.workers.rulebook()).await;
+        let restored = persistence::restore(&base, handoff.is_some()).await?;
         let late_clock = base.gap.clone().map(|gap| LateClock::new(&base, gap, &restored, serial));
         base.start_workers(config, cluster.as_ref(), restored).await?;
         let handoff_stop = CancellationToken::new();
@@ -211,15 +215,15 @@ impl Broker {
         let orphans = Arc::<bridging::Orphans>::default();
         let is_here = bridging::is_here(&base.workers, cluster.as_ref(), &drain, orphans.clone());
         let bridges = Bridges::new(config, &base.workers, base.retained.clone(), base.time, is_here);
-        let this_node = this_node.bridging(Some(bridges.clone() as Arc<dyn Bridging>));
-        let rules = ruling::Rules::new(&base, bridges.clone(), cluster.clone()).await;
+        let this_node = this_node.bridging(Some(bridges.clone() as Arc<dyn BridgeControl>));
+        let rules = rule_engine::Rules::new(&base, bridges.clone(), cluster.clone()).await;
         let this_node = this_node.identifying(base.identities.clone()).ruling(rules.clone());
         let audit = Audit::new(Entry::Audit.path(&config.node.data_dir), base.metrics.clone());
         let this_node = this_node.auditing(audit);
         let importer = Arc::new(import::Importer::new(config, &base, cluster.as_ref()));
         let this_node = Arc::new(this_node.keeping(glue::stored_data(&base, importer.clone())));
         let upkeep = CancellationToken::new();
-        let reached = Reached {
+        let reached = ReloadTargets {
             bridges: bridges.clone(),
             listeners: listeners.clone(),
             cluster: cluster.clone(),
@@ -235,7 +239,7 @@ impl Broker {
             .map(|cluster| Arc::new(glue::Membership { cluster, handoff: handoff.clone() }) as Arc<dyn Nodes>);
         let admin = base.serve_admin(config, admin_tls, nodes.clone(), &this_node).await?;
         let asker = Asker::new(this_node.clone(), nodes);
-        let watched = ready::Watched::new(
+        let watched = ready::NodeStatus::new(
             &base,
             this_node.clone(),
             drain.clone(),
@@ -243,19 +247,19 @@ impl Broker {
             handoff.clone(),
             importer.clone(),
         );
-        let watched = Arc::new(watched.bridging(Some(bridges.clone())));
+        let watched = Arc::new(watched.with_bridges(Some(bridges.clone())));
         let sys = glue::sys(&base, this_node, &listeners);
         let tasks = TaskTracker::new();
         if let Some(identities) = base.identities.clone() {
-            table::serve(&identities, &base.workers).await;
-            let work = table::run(identities.clone(), peers, base.alarms.clone(), upkeep.clone());
+            user_db::set_reviewer(&identities, &base.workers).await;
+            let work = user_db::run(identities.clone(), peers, base.alarms.clone(), upkeep.clone());
             tasks.spawn(brokerd_base::boxed(async move { drop(identities.spawn(work).await) }));
         }
         if cluster.is_some() {
-            tasks.spawn(brokerd_base::boxed(rules.clone().keep_in_step(upkeep.clone())));
+            tasks.spawn(brokerd_base::boxed(rules.clone().run_sync(upkeep.clone())));
             tasks.spawn(brokerd_base::boxed(orphans.watch(bridges.clone(), asker.clone(), upkeep.clone())));
             let rulebook = base.workers.rulebook().clone();
-            tasks.spawn(brokerd_base::boxed(ruling::watch(
+            tasks.spawn(brokerd_base::boxed(rule_engine::watch(
                 rulebook,
                 asker.clone(),
                 base.alarms.clone(),
@@ -265,13 +269,15 @@ impl Broker {
         if let config::Discovery::Kubernetes(settings) = &config.cluster.discovery {
             tasks.spawn(brokerd_base::boxed(scale_in::run(settings.clone(), asker.clone(), upkeep.clone())));
         }
-        tasks::begin(&tasks, &upkeep, config, &base, cluster.as_ref());
+        tasks::start_maintenance(&tasks, &upkeep, config, &base, cluster.as_ref());
 
         if let Some(late_clock) = late_clock {
             tasks.spawn(brokerd_base::boxed(late_clock.run(upkeep.clone())));
         }
-        tasks::watch(&tasks, &upkeep, config, &base, &listeners, &watched, taken);
-        let Foundation { access, workers, metrics, store, reread, reload_lock, begins, identities, alarms, .. } = base;
+        tasks::start_monitors(&tasks, &upkeep, config, &base, &listeners, &watched, taken);
+        let NodeParts {
+            access, workers, metrics, store, reread, reload_lock, joined: begins, identities, alarms, ..
+        } = base;
         let broker = Self {
             listeners,
             metrics,
@@ -305,7 +311,7 @@ impl Broker {
             broker.stop().await;
             return Err(why);
         }
-        importer.note_contents().await;
+        importer.record_if_empty().await;
         if let Some(identities) = identities {
             identities.wait_until_whole(config.cluster.join_timeout).await;
             identities.review_everybody().await;
@@ -390,7 +396,7 @@ impl Broker {
     }
 
     /// The health and HTTP addresses as printed at the start, with the second address of `localhost`.
-    pub(crate) fn doors(&self) -> [Option<config::Listen>; 2] {
+    pub(crate) fn http_listens(&self) -> [Option<config::Listen>; 2] {
         [self.health.as_ref().map(Health::bound), self.http.get().map(Http::bound)]
     }
 
@@ -464,9 +470,9 @@ impl Broker {
     }
 }
 
-impl Foundation {
-    fn build(config: &Config, given: Given, sign: Sign) -> anyhow::Result<Self> {
-        let left = config.node.is_named_by_host.then(|| datadir::left_beside(&config.node.data_dir)).flatten();
+impl NodeParts {
+    fn build(config: &Config, given: StartOptions, sign: Readiness) -> anyhow::Result<Self> {
+        let left = config.node.is_named_by_host.then(|| datadir::last_used_sibling(&config.node.data_dir)).flatten();
         let data = DataDir::open(&config.node.data_dir)?;
         if let Some(former) = left {
             let directory = data.path().display();
@@ -501,31 +507,31 @@ impl Foundation {
             store: given.store,
             time: NodeClock::start(),
             gap: None,
-            begins: CancellationToken::new(),
+            joined: CancellationToken::new(),
             alarms,
             reread: given.reread,
             reload_lock: ReloadLock::default(),
             repeats: Arc::default(),
             overload: Arc::new(Overload::new(config.node.max_memory.unwrap_or_else(max_memory))),
-            sign,
+            readiness: sign,
         })
     }
 
     /// Opens the store. This may take long, to read the store or to wait for its server.
     async fn open_store(&mut self, config: &Config) -> anyhow::Result<()> {
         if self.store.is_none() {
-            self.store = opening::open(config, &self.sign).await?;
+            self.store = open_store::open(config, &self.readiness).await?;
         }
         if let Some(identities) = &self.identities {
-            table::open(identities, &config.node.data_dir).await?;
+            user_db::open(identities, &config.node.data_dir).await?;
         }
-        ruling::open(&self.stored_rules, &config.node.data_dir).await?;
+        rule_engine::open(&self.stored_rules, &config.node.data_dir).await?;
         if self.store.is_some() {
-            let (before, is_own) = (self.data.calendar(), self.keeps_for_itself());
+            let (before, is_own) = (self.data.calendar(), self.has_private_store());
             if is_own {
                 self.time = self.time.go_on(before);
             }
-            self.gap = Gap::find(before, !is_own).map(Arc::new);
+            self.gap = ClockGap::find(before, !is_own).map(Arc::new);
             // Save the calendar before the first use, because the process may be killed at any moment.
             self.data.save_calendar(self.time.read().wall, self.wall())?;
         }
@@ -537,7 +543,7 @@ impl Foundation {
     }
 
     /// Whether no other node reads this node's store.
-    fn keeps_for_itself(&self) -> bool {
+    fn has_private_store(&self) -> bool {
         self.store.as_ref().is_some_and(|store| !store.caps().is_shared)
     }
 
@@ -549,16 +555,16 @@ impl Foundation {
     ) -> std::io::Result<()> {
         let forward: Arc<dyn Forward> = match cluster {
             Some(cluster) => cluster.forwarder(),
-            None => Arc::new(Alone),
+            None => Arc::new(StandaloneForward),
         };
-        let elsewhere: Arc<dyn Elsewhere> = match cluster {
+        let elsewhere: Arc<dyn ClusterRegistry> = match cluster {
             Some(cluster) => cluster.claims(),
-            None => Arc::new(OnlyHere::new(self.clock.clone())),
+            None => Arc::new(StandaloneRegistry::new(self.clock.clone())),
         };
         self.workers
             .start(
                 config,
-                Parts {
+                Dependencies {
                     index: self.index.clone(),
                     retained: self.retained.clone(),
                     clock: self.clock.clone(),
@@ -571,7 +577,7 @@ impl Foundation {
                     metrics: self.metrics.clone(),
                     origin: glue::origin(&self.name, self.generation),
                     time: self.time,
-                    begins: self.begins.clone(),
+                    begins: self.joined.clone(),
                     node: self.name.as_str().into(),
                     store: self.store.clone(),
                 },

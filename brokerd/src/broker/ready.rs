@@ -9,7 +9,7 @@ use brokerd_admin::grpc::ThisNode;
 use brokerd_admin::health::{Figure, Named, Subject};
 use brokerd_base::metrics;
 use brokerd_base::overload::Overload;
-use brokerd_base::registry::{Boxed, Elsewhere};
+use brokerd_base::registry::{Boxed, ClusterRegistry};
 use brokerd_base::rulebook::Rulebook;
 use brokerd_cluster::{Cluster, MemberState};
 use brokerd_connectors::Bridges;
@@ -20,14 +20,14 @@ use tokio_util::sync::CancellationToken;
 
 use super::import::Importer;
 use super::watch::POLL_INTERVAL;
-use super::{Foundation, bridging, ruling};
+use super::{NodeParts, bridging, rule_engine};
 
 /// A node becomes ready after this time even if its sessions have no replica yet.
-const MAX_COPY: Duration = Duration::from_secs(300);
+const REPLICA_TIMEOUT: Duration = Duration::from_secs(300);
 /// The timeout if no other node has space for a replica.
-const MAX_SEARCH: Duration = Duration::from_secs(15);
+const SEARCH_TIMEOUT: Duration = Duration::from_secs(15);
 
-pub(super) struct Watched {
+pub(super) struct NodeStatus {
     this_node: Arc<ThisNode>,
     drain: Drain,
     cluster: Option<Cluster>,
@@ -37,7 +37,7 @@ pub(super) struct Watched {
     is_full: AtomicBool,
     /// Whether this node waits for the first replica of its sessions, so that a rolling restart does not continue
     /// without one.
-    awaits_copy: AtomicBool,
+    awaits_replica: AtomicBool,
     handoff: Option<Arc<Handoff>>,
     since: Instant,
     bridges: Option<Arc<Bridges>>,
@@ -45,9 +45,9 @@ pub(super) struct Watched {
     importer: Arc<Importer>,
 }
 
-impl Watched {
+impl NodeStatus {
     pub(super) fn new(
-        base: &Foundation,
+        base: &NodeParts,
         this_node: Arc<ThisNode>,
         drain: Drain,
         cluster: Option<Cluster>,
@@ -63,7 +63,7 @@ impl Watched {
             store,
             overload,
             is_full: AtomicBool::new(false),
-            awaits_copy,
+            awaits_replica: awaits_copy,
             handoff,
             since,
             bridges: None,
@@ -72,32 +72,32 @@ impl Watched {
         }
     }
 
-    pub(super) fn bridging(self, bridges: Option<Arc<Bridges>>) -> Self {
+    pub(super) fn with_bridges(self, bridges: Option<Arc<Bridges>>) -> Self {
         Self { bridges, ..self }
     }
 
     /// Applies only once after a start: when a node fails, the others create new replicas and remain ready.
-    fn lacks_first_copy(&self) -> bool {
-        if !self.awaits_copy.load(Ordering::Relaxed) {
+    fn lacks_first_replica(&self) -> bool {
+        if !self.awaits_replica.load(Ordering::Relaxed) {
             return false;
         }
-        let is_alone = self.cluster.as_ref().is_none_or(|cluster| Elsewhere::is_alone(&*cluster.claims()));
+        let is_alone = self.cluster.as_ref().is_none_or(|cluster| ClusterRegistry::is_alone(&*cluster.claims()));
         let copies = self.store.as_ref().and_then(|store| store.copies());
         let is_replicated = self.cluster.as_ref().is_some_and(|cluster| cluster.service().is_replicated());
         let longest = match copies {
             _ if !is_replicated || self.handoff.as_ref().is_some_and(|handoff| handoff.has_replica()) => Duration::ZERO,
-            Some(copies) if copies.is_accepted() => MAX_COPY,
-            _ => MAX_SEARCH,
+            Some(copies) if copies.is_accepted() => REPLICA_TIMEOUT,
+            _ => SEARCH_TIMEOUT,
         };
         let awaits = !is_alone && self.since.elapsed() < longest;
-        self.awaits_copy.store(awaits, Ordering::Relaxed);
+        self.awaits_replica.store(awaits, Ordering::Relaxed);
         awaits
     }
 
     /// While the store is full, asks other nodes for free space, until `stop`. If no node has any, this node stays
     /// ready. Returning clients consume messages and free space, and a load balancer without any ready node would
     /// reject them all.
-    pub(super) async fn look_for_room(self: Arc<Self>, store: Arc<Store>, stop: CancellationToken) {
+    pub(super) async fn poll_capacity(self: Arc<Self>, store: Arc<Store>, stop: CancellationToken) {
         while tokio::time::timeout(POLL_INTERVAL, stop.cancelled()).await.is_err() {
             let is_full = store.stats().state == State::Full && self.this_node.has_room_elsewhere().await;
             self.is_full.store(is_full, Ordering::Relaxed);
@@ -105,7 +105,7 @@ impl Watched {
     }
 }
 
-impl Subject for Watched {
+impl Subject for NodeStatus {
     fn why_not_ready(&self) -> Option<String> {
         if let Some(why) = self.drain.why_not_ready() {
             return Some(why.to_owned());
@@ -133,7 +133,7 @@ impl Subject for Watched {
         if self.is_full.load(Ordering::Relaxed) {
             return Some("store full: other nodes have space".to_owned());
         }
-        if self.lacks_first_copy() {
+        if self.lacks_first_replica() {
             return Some("copying sessions to another node".to_owned());
         }
         self.overload.why().map(|why| format!("overload: {why}"))
@@ -154,7 +154,7 @@ impl Subject for Watched {
     }
 
     fn named(&self) -> Vec<Named> {
-        let of_bridges = self.bridges.as_deref().map(bridging::figures).unwrap_or_default();
-        of_bridges.into_iter().chain(ruling::figures(&self.rulebook)).collect()
+        let of_bridges = self.bridges.as_deref().map(bridging::metric_values).unwrap_or_default();
+        of_bridges.into_iter().chain(rule_engine::metric_values(&self.rulebook)).collect()
     }
 }

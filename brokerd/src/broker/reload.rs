@@ -3,11 +3,11 @@
 
 use std::sync::{Arc, OnceLock};
 
-use brokerd_access::auth::{Access, AccessError, NewRules};
+use brokerd_access::auth::{Access, AccessError, NewPolicy};
 use brokerd_admin::drain::Drain;
-use brokerd_admin::grpc::{Asker, ReloadMode, Reloaded, Reloading, Take};
+use brokerd_admin::grpc::{ApplyFn, Asker, ReloadMode, Reloaded, Reloading};
 use brokerd_admin::health::Subject;
-use brokerd_base::alarms::{Board, Description, Found};
+use brokerd_base::alarms::{AlarmCause, Board, Description};
 use brokerd_base::registry::Boxed;
 use brokerd_base::retain::Retained;
 use brokerd_base::telemetry;
@@ -21,7 +21,7 @@ use parking_lot::Mutex;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
-use super::{Foundation, glue, log_certificates, retained_limits};
+use super::{NodeParts, glue, log_certificates, retained_limits};
 
 /// Held by every kind of reload, so that the files read last take effect.
 pub(super) type ReloadLock = Arc<tokio::sync::Mutex<()>>;
@@ -52,8 +52,8 @@ enum ReloadError {
     Aborted,
 }
 
-/// The other parts of the node that a reload updates, besides the [`Foundation`].
-pub(super) struct Reached {
+/// The other parts of the node that a reload updates, besides the [`NodeParts`].
+pub(super) struct ReloadTargets {
     pub(super) bridges: Arc<Bridges>,
     pub(super) listeners: Arc<Listeners>,
     pub(super) cluster: Option<Cluster>,
@@ -74,20 +74,20 @@ pub(super) struct Reloader {
     workers: Workers,
     retained: Arc<Retained>,
     alarms: Arc<Board>,
-    reached: Reached,
+    targets: ReloadTargets,
 }
 
 /// A checked configuration, with the contents of its files.
 struct Prepared {
     plan: Plan,
-    rules: NewRules,
-    http: Option<Take>,
+    rules: NewPolicy,
+    http: Option<ApplyFn>,
     /// If the reload turns the HTTP API on.
     new_http: Option<http::Bound>,
 }
 
 impl Reloader {
-    pub(super) fn new(Origin { running, read }: Origin, base: &Foundation, reached: Reached) -> Arc<Self> {
+    pub(super) fn new(Origin { running, read }: Origin, base: &NodeParts, reached: ReloadTargets) -> Arc<Self> {
         Arc::new(Self {
             read,
             running: Mutex::new(Arc::new(running)),
@@ -97,7 +97,7 @@ impl Reloader {
             workers: base.workers.clone(),
             retained: base.retained.clone(),
             alarms: base.alarms.clone(),
-            reached,
+            targets: reached,
         })
     }
 
@@ -114,11 +114,11 @@ impl Reloader {
         let _one_at_a_time = self.lock.lock().await;
         let this = self.clone();
         let prepared = brokerd_base::blocking(move || this.prepare()).await.map_err(|_| ReloadError::Aborted)??;
-        if self.served.get().is_none() || self.reached.stop.is_cancelled() {
+        if self.served.get().is_none() || self.targets.stop.is_cancelled() {
             return Err(ReloadError::NotServing);
         }
         let plan = &prepared.plan;
-        let listeners = self.reached.listeners.prepare(&plan.next.config().listeners).await;
+        let listeners = self.targets.listeners.prepare(&plan.next.config().listeners).await;
         let listeners = listeners.map_err(ReloadError::Unusable)?;
         let warnings =
             plan.after_restart.warnings.iter().map(ToString::to_string).chain(listeners.warnings()).collect();
@@ -144,7 +144,7 @@ impl Reloader {
             return Err(ReloadError::Unusable(problems.join("; ")));
         }
         let rules = self.access.prepare(&next.auth)?;
-        let (http, new_http) = match self.reached.http.get() {
+        let (http, new_http) = match self.targets.http.get() {
             Some(http) => (Some(http.reloadable().prepare(next).map_err(ReloadError::Unusable)?), None),
             None => (None, Http::bind(next).map_err(ReloadError::Unusable)?),
         };
@@ -158,7 +158,7 @@ impl Reloader {
         let new_http = new_http.map(|bound| Http::open(bound, plan.next.config())).transpose();
         let new_http = new_http.map_err(ReloadError::Unusable)?;
         let rebound = new.rebind().await?; // the last step that can fail
-        let Reached { bridges, listeners, cluster, drain, .. } = &self.reached;
+        let ReloadTargets { bridges, listeners, cluster, drain, .. } = &self.targets;
         let next = Arc::new(plan.next);
         let old = std::mem::replace(&mut *self.running.lock(), next.clone());
         let config = next.config();
@@ -178,7 +178,7 @@ impl Reloader {
             listeners.look_after(http.certificate().cloned());
             http.serves(asker.clone(), subject.clone(), self.workers.clone());
             tracing::info!(address = http.bound().in_full(), "the HTTP API and the dashboard are on");
-            self.reached.http.get_or_init(|| http);
+            self.targets.http.get_or_init(|| http);
         }
         let anonymous = self.workers.follow_listeners().await;
         let mut reviewed = self.workers.review().await;
@@ -195,7 +195,7 @@ impl Reloader {
     /// Reads the files of [`Running::secret_files`] again. An invalid one keeps its old contents.
     pub(super) async fn reload_secrets(&self) {
         let _one_at_a_time = self.lock.lock().await;
-        let (access, http) = (self.access.clone(), self.reached.http.clone());
+        let (access, http) = (self.access.clone(), self.targets.http.clone());
         let read = brokerd_base::blocking(move || {
             let keys = http.get().map_or(Ok(()), Http::reload_keys);
             access.reload_secrets().map_err(|error| error.to_string()).and(keys)
@@ -209,7 +209,7 @@ impl Reloader {
         let alarm = error.map(|why| {
             let remedy = "The old secret stays in force, but a restart would fail. Correct the file.";
             let what = Description::new(format!("a changed secret is not in force: {why}"), remedy);
-            Found::warning("reload_failed", "secrets", what, "brokerctl conf reload --dry-run")
+            AlarmCause::warning("reload_failed", "secrets", what, "brokerctl conf reload --dry-run")
         });
         self.alarms.report("secret_failure", alarm.into_iter().collect(), Instant::now());
     }
@@ -222,7 +222,7 @@ impl Reloader {
         let alarm = error.filter(|_| self.running().config().node.reload_on_change).map(|why| {
             let remedy = "The old values stay in force, but a restart would fail. Correct the configuration.";
             let what = Description::new(format!("the changed configuration is not in force: {why}"), remedy);
-            Found::warning("reload_failed", "", what, "brokerctl conf reload --dry-run")
+            AlarmCause::warning("reload_failed", "", what, "brokerctl conf reload --dry-run")
         });
         self.alarms.report("reload_failure", alarm.into_iter().collect(), Instant::now());
     }
@@ -246,12 +246,12 @@ impl Reloader {
 }
 
 /// The keys are the subject, so that `status` merges only the alarms of nodes with the same pending changes.
-fn restart_pending(keys: &str) -> Found {
+fn restart_pending(keys: &str) -> AlarmCause {
     let what = Description::new(
         format!("changes of the configuration need a restart: {keys}"),
         "The old values stay in force. Restart the node, or undo the changes and reload.",
     );
-    Found::warning("restart_pending", keys, what, "brokerctl conf reload --dry-run")
+    AlarmCause::warning("restart_pending", keys, what, "brokerctl conf reload --dry-run")
 }
 
 impl Reloading for Reloader {

@@ -6,9 +6,9 @@ use std::time::Duration;
 
 use brokerd_base::datadir::{self, DataDir, Entry};
 use brokerd_base::limits;
-use brokerd_base::registry::{Boxed, Candidate, Owners, Replayed, Service};
+use brokerd_base::registry::{Boxed, Candidate, LocalSessions, Replayed, Service};
 use brokerd_base::router::{Outbound, Outcome, Ticket};
-use brokerd_cluster::{self as cluster, Answer, Cluster, Process};
+use brokerd_cluster::{self as cluster, Cluster, Process, RequestHandler};
 use brokerd_config::{Backend, Commit, Config, Discovery};
 use brokerd_engine::worker::Workers;
 use brokerd_handoff::{Contact, Departure, Former, Handoff, Host, Member, Network, Opened, Parts, Timeouts};
@@ -17,19 +17,19 @@ use mqtt::message::SharedMessage;
 use platform::watch;
 use store::{Delayed, DiskReplicas, DiskSettings, Op, Receipts, SessionHead};
 
-use super::Foundation;
+use super::NodeParts;
 
 /// A node without any peer address waits this long for former peers, which dial it once a second.
 const REDIAL_TIME: Duration = Duration::from_millis(1500);
 /// A search for peers may take this long.
 const SEARCH_TIME: Duration = Duration::from_secs(5);
 /// Replicas leave this much more disk space free than the node's own store, so that they reach their limit first.
-const MARGIN: u64 = 64 << 20;
+const DISK_MARGIN: u64 = 64 << 20;
 /// The first version of the peer protocol with Raft.
 const RAFT_PROTOCOL: u32 = 3;
 
 /// Whether the configuration asks for replicas, and the store can have one.
-pub(super) fn are_wanted(config: &Config, base: &Foundation) -> bool {
+pub(super) fn are_enabled(config: &Config, base: &NodeParts) -> bool {
     config.persistence.copies > 0
         && config.cluster.secret.is_some()
         && base.store.as_ref().is_some_and(|store| store.copies().is_some())
@@ -37,10 +37,10 @@ pub(super) fn are_wanted(config: &Config, base: &Foundation) -> bool {
 
 /// Deletes what an earlier configuration or version has left. Without replicas, the store changes unseen by any view, so it
 /// must later join like a new one.
-pub(super) async fn tidy(config: &Config, base: &Foundation) -> anyhow::Result<()> {
+pub(super) async fn remove_stale(config: &Config, base: &NodeParts) -> anyhow::Result<()> {
     let directory = base.data.path();
     datadir::delete_old_replicas(directory);
-    if are_wanted(config, base) {
+    if are_enabled(config, base) {
         return Ok(());
     }
     if let Some(store) = &base.store {
@@ -79,7 +79,7 @@ pub(super) async fn open(config: &Config) -> (Arc<DiskReplicas>, Opened) {
 
 pub(super) async fn start(
     config: &Config,
-    base: &Foundation,
+    base: &NodeParts,
     cluster: &Cluster,
     saved: Option<String>,
     (replicas, opened): (Arc<DiskReplicas>, Opened),
@@ -113,7 +113,7 @@ pub(super) async fn start(
         counters: base.metrics.block(),
     };
     let handoff = Handoff::with_replicas(parts, saved, opened).await?;
-    cluster.answer_handoff_with(Arc::new(Answering(Arc::downgrade(&handoff))));
+    cluster.answer_handoff_with(Arc::new(Responder(Arc::downgrade(&handoff))));
     Ok(Some(handoff))
 }
 
@@ -123,17 +123,20 @@ fn on_disk(config: &Config) -> DiskReplicas {
     if !is_durable {
         datadir::delete_replicas(&config.node.data_dir); // they were not synced, and may be incomplete
     }
-    let reserve = persistence.disk.reserve.unwrap_or_else(|| limits::room_to_leave(&config.node.data_dir));
+    let reserve = persistence.disk.reserve.unwrap_or_else(|| limits::default_disk_reserve(&config.node.data_dir));
     DiskReplicas {
-        settings: DiskSettings { reserve: reserve.saturating_add(reserve.min(MARGIN)), ..DiskSettings::new(directory) },
+        settings: DiskSettings {
+            reserve: reserve.saturating_add(reserve.min(DISK_MARGIN)),
+            ..DiskSettings::new(directory)
+        },
         is_durable,
     }
 }
 
 /// Weak, because `Handoff` holds the cluster.
-struct Answering(Weak<Handoff>);
+struct Responder(Weak<Handoff>);
 
-impl Answer for Answering {
+impl RequestHandler for Responder {
     fn answer(&self, question: Bytes) -> Boxed<'_, Bytes> {
         match self.0.upgrade() {
             Some(handoff) => Box::pin(handoff.answer(question)),
@@ -155,7 +158,7 @@ impl Host for Node {
     }
 
     fn is_stopping(&self) -> bool {
-        Owners::is_stopping(&self.workers)
+        LocalSessions::is_stopping(&self.workers)
     }
 
     fn quiesce(&self) -> Boxed<'_, ()> {

@@ -4,12 +4,12 @@
 use std::path::Path;
 
 use brokerd_access::identities::rules::is_rule;
-use brokerd_access::identities::{Identities, Kept, Restoring, is_key};
+use brokerd_access::identities::{BackupRow, Identities, Restoring, is_key};
 use store::archive::{ArchiveError, identities};
 
 use super::import::blocking;
 
-const PAGE: usize = 1000;
+const PAGE_SIZE: usize = 1000;
 
 #[derive(Clone)]
 pub(super) struct Tables {
@@ -19,11 +19,11 @@ pub(super) struct Tables {
 
 /// Rows on the disk that are not yet in effect.
 #[derive(Default)]
-pub(super) struct Restore(Vec<Begun>);
+pub(super) struct Restore(Vec<StagedRows>);
 
-struct Begun {
+struct StagedRows {
     table: Identities,
-    rows: Vec<Kept>,
+    rows: Vec<BackupRow>,
     _restoring: Restoring,
 }
 
@@ -36,35 +36,35 @@ pub(super) async fn count_rules(archive: &Path) -> Result<u64, ArchiveError> {
 impl Restore {
     pub(super) async fn begin(tables: Tables, archive: &Path) -> Result<Self, ArchiveError> {
         let path = archive.to_owned();
-        let rows = blocking(move || identities(&path)?.collect::<Result<Vec<Kept>, _>>()).await?;
+        let rows = blocking(move || identities(&path)?.collect::<Result<Vec<BackupRow>, _>>()).await?;
         if rows.iter().any(|(key, _)| !is_key(key)) {
             return Err(ArchiveError::Refused("a row of its user database has no name"));
         }
         let (rules, users): (Vec<_>, Vec<_>) = rows.into_iter().partition(|(key, _)| is_rule(key));
         // Rules come first, because users can publish as soon as they are activated.
         let parts = [(tables.rules, rules)].into_iter().chain(tables.users.map(|table| (table, users)));
-        let begun = |(table, rows): (Identities, _)| Begun { _restoring: table.restoring(), table, rows };
+        let begun = |(table, rows): (Identities, _)| StagedRows { _restoring: table.restoring(), table, rows };
         let restore = Self(parts.filter(|(_, rows)| !rows.is_empty()).map(begun).collect());
         match restore.write().await {
             Ok(()) => Ok(restore),
             Err(error) => {
-                restore.give_up().await;
+                restore.roll_back().await;
                 Err(error)
             }
         }
     }
 
     async fn write(&self) -> Result<(), ArchiveError> {
-        for Begun { table, rows, .. } in &self.0 {
-            for rows in rows.chunks(PAGE) {
+        for StagedRows { table, rows, .. } in &self.0 {
+            for rows in rows.chunks(PAGE_SIZE) {
                 table.put_by(rows).await?;
             }
         }
         Ok(())
     }
 
-    pub(super) async fn take_up(self) -> Result<(), ArchiveError> {
-        for Begun { table, rows, _restoring } in self.0 {
+    pub(super) async fn commit(self) -> Result<(), ArchiveError> {
+        for StagedRows { table, rows, _restoring } in self.0 {
             let (restored, has_rules) = (table.clone(), rows.iter().any(|(key, _)| is_rule(key)));
             let taken = table.spawn(async move { restored.take_up(&rows).await }).await;
             taken.map_err(std::io::Error::other)??;
@@ -75,9 +75,9 @@ impl Restore {
         Ok(())
     }
 
-    pub(super) async fn give_up(self) {
-        for Begun { table, rows, _restoring } in self.0 {
-            for rows in rows.chunks(PAGE) {
+    pub(super) async fn roll_back(self) {
+        for StagedRows { table, rows, _restoring } in self.0 {
+            for rows in rows.chunks(PAGE_SIZE) {
                 if let Err(error) = table.drop_by(rows).await {
                     tracing::error!(%error, "cannot remove the users or rules of a failed import from disk");
                     break;

@@ -31,7 +31,9 @@ pub(super) async fn run(settings: config::Kubernetes, asker: Asker, stop: Cancel
                 );
             }
             last_error = replicas.clone().err();
-            for node in absent.into_iter().filter(|name| is_beyond(name, statefulset, replicas.clone().unwrap_or(0))) {
+            for node in
+                absent.into_iter().filter(|name| is_scaled_away(name, statefulset, replicas.clone().unwrap_or(0)))
+            {
                 let forget = Question::Forget(ForgetQuestion { node: node.to_owned(), is_trial: false });
                 let is_done = matches!(ask(&asker, forget).await, Some(Answer::Ordered(done)) if done.why.is_empty());
                 if is_done && !removed.iter().any(|name| name == node) {
@@ -61,7 +63,7 @@ fn absent_without_sessions(Members { members, roles }: &Members) -> Vec<&str> {
 }
 
 /// Scaling to 0 stops the cluster, and removes no node.
-fn is_beyond(node: &str, statefulset: &str, replicas: u64) -> bool {
+fn is_scaled_away(node: &str, statefulset: &str, replicas: u64) -> bool {
     let ordinal = node.rsplit_once('-').filter(|(set, _)| *set == statefulset);
     replicas > 0 && ordinal.and_then(|(_, number)| number.parse::<u64>().ok()).is_some_and(|number| number >= replicas)
 }
@@ -75,7 +77,7 @@ mod tests {
     #[test]
     fn only_pods_beyond_the_size_are_removed() {
         let nodes = ["mqtt-2", "mqtt-3", "mqtt-10", "mqtt-b-4", "other-4", "mqtt-", "mqtt"];
-        let beyond = |replicas| Vec::from_iter(nodes.into_iter().filter(|node| is_beyond(node, "mqtt", replicas)));
+        let beyond = |replicas| Vec::from_iter(nodes.into_iter().filter(|node| is_scaled_away(node, "mqtt", replicas)));
         assert_eq!(beyond(3), ["mqtt-3", "mqtt-10"]);
         assert!(beyond(0).is_empty());
     }

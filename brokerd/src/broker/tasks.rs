@@ -8,15 +8,15 @@ use brokerd_engine::listener::Listeners;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
-use super::{Foundation, Gauge, adopt, expiry, external_auth, ready, upkeep, watch};
+use super::{Gauge, NodeParts, adopt, expiry, external_auth, ready, upkeep, watch};
 use crate::otel;
 
 /// Starts the tasks that maintain stored data.
-pub(super) fn begin(
+pub(super) fn start_maintenance(
     tasks: &TaskTracker,
     stop: &CancellationToken,
     config: &Config,
-    base: &Foundation,
+    base: &NodeParts,
     cluster: Option<&Cluster>,
 ) {
     tasks.spawn(brokerd_base::boxed(upkeep::run(upkeep::Upkeep::new(base, cluster.cloned()), stop.clone())));
@@ -29,19 +29,19 @@ pub(super) fn begin(
     }
     if let (Some(cluster), Some(store)) = (cluster, base.store.clone().filter(|store| store.caps().is_shared)) {
         let (cluster, workers, clock) = (cluster.clone(), base.workers.clone(), base.clock.clone());
-        let adopter = adopt::Adopter { store, cluster, workers, clock, patience: config.cluster.down_after };
+        let adopter = adopt::Adopter { store, cluster, workers, clock, down_after: config.cluster.down_after };
         tasks.spawn(brokerd_base::boxed(adopter.run(stop.clone())));
     }
 }
 
 /// Starts the tasks that monitor the node.
-pub(super) fn watch(
+pub(super) fn start_monitors(
     tasks: &TaskTracker,
     stop: &CancellationToken,
     config: &Config,
-    base: &Foundation,
+    base: &NodeParts,
     listeners: &Arc<Listeners>,
-    watched: &Arc<ready::Watched>,
+    watched: &Arc<ready::NodeStatus>,
     taken: Gauge,
 ) {
     tasks.spawn(brokerd_base::boxed(watch::memory(base.overload.clone(), taken, base.alarms.clone(), stop.clone())));
@@ -71,7 +71,7 @@ pub(super) fn watch(
     if let Some(store) = base.store.clone() {
         let place = base.data.path().to_owned();
         if !store.caps().is_shared {
-            tasks.spawn(brokerd_base::boxed(watched.clone().look_for_room(store.clone(), stop.clone())));
+            tasks.spawn(brokerd_base::boxed(watched.clone().poll_capacity(store.clone(), stop.clone())));
         }
         tasks.spawn(brokerd_base::boxed(watch::store(store, place, base.alarms.clone(), stop.clone())));
     }

@@ -6,12 +6,12 @@ use std::time::Duration;
 
 use brokerd_base::datadir::{self, DataDir};
 use brokerd_base::registry::Clock;
-use brokerd_base::retain::{Change, Keeper, Retained};
-use brokerd_base::time::{self, Gap, NodeClock};
+use brokerd_base::retain::{Change, Retained, RetainedWriter};
+use brokerd_base::time::{self, ClockGap, NodeClock};
 use brokerd_cluster::Cluster;
 use tokio_util::sync::CancellationToken;
 
-use super::Foundation;
+use super::NodeParts;
 
 const PERIOD: Duration = Duration::from_secs(5);
 
@@ -19,15 +19,15 @@ pub(super) struct Upkeep {
     data: Arc<DataDir>,
     clock: Arc<Clock>,
     retained: Arc<Retained>,
-    keeper: Option<Arc<dyn Keeper>>,
+    keeper: Option<Arc<dyn RetainedWriter>>,
     cluster: Option<Cluster>,
     time: NodeClock,
     has_calendar: bool,
-    gap: Option<Arc<Gap>>,
+    gap: Option<Arc<ClockGap>>,
 }
 
 impl Upkeep {
-    pub(super) fn new(base: &Foundation, cluster: Option<Cluster>) -> Self {
+    pub(super) fn new(base: &NodeParts, cluster: Option<Cluster>) -> Self {
         let (data, clock, retained) = (base.data.clone(), base.clock.clone(), base.retained.clone());
         Self {
             data,
@@ -52,7 +52,7 @@ impl Upkeep {
         }
     }
 
-    fn round(&self) -> Result<(), datadir::Error> {
+    fn run_once(&self) -> Result<(), datadir::Error> {
         self.correct_stamps();
         let now = self.time.now();
         let keep = |changes: Vec<Change>| {
@@ -85,7 +85,7 @@ pub(super) async fn run(upkeep: Upkeep, stop: CancellationToken) {
             () = tokio::time::sleep(PERIOD) => {}
         }
         let upkeep = upkeep.clone();
-        match brokerd_base::blocking(move || upkeep.round()).await {
+        match brokerd_base::blocking(move || upkeep.run_once()).await {
             Ok(Ok(())) => {}
             Ok(Err(error)) => tracing::error!(%error, "cannot save the node's clock"),
             Err(error) => tracing::error!(%error, "upkeep failed"),

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use brokerd_access::auth::Access;
-use brokerd_base::alarms::{Board, Description, Found, Repeats, named};
+use brokerd_base::alarms::{AlarmCause, Board, Description, Repeats, command_with_name};
 use brokerd_base::metrics::{Counters, Metric};
 use brokerd_base::overload::Overload;
 use brokerd_base::{limits, telemetry};
@@ -18,7 +18,7 @@ use tokio_util::sync::CancellationToken;
 pub(super) const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Alarms about events in bursts end after this time without one.
-const CALM: Duration = Duration::from_secs(10);
+const QUIET_PERIOD: Duration = Duration::from_secs(10);
 
 /// The command that shows the store's configuration.
 const SHOW_STORE: &str = "brokerctl conf show persistence";
@@ -29,11 +29,11 @@ pub type Gauge = Box<dyn Fn() -> Option<u64> + Send + Sync>;
 /// Reports the state of the store until `stop`. `place` is the directory of a disk store.
 pub(super) async fn store(store: Arc<Store>, place: PathBuf, alarms: Arc<Board>, stop: CancellationToken) {
     while tokio::time::timeout(POLL_INTERVAL, stop.cancelled()).await.is_err() {
-        alarms.report("store", trouble(&store, &place).into_iter().collect(), Instant::now());
+        alarms.report("store", store_alarm(&store, &place).into_iter().collect(), Instant::now());
     }
 }
 
-fn trouble(store: &Store, place: &Path) -> Option<Found> {
+fn store_alarm(store: &Store, place: &Path) -> Option<AlarmCause> {
     let (name, is_shared) = (store.caps().name, store.caps().is_shared);
     match store.stats().state {
         State::Ok => None,
@@ -45,14 +45,14 @@ fn trouble(store: &Store, place: &Path) -> Option<Found> {
                 let place = place.display().to_string();
                 (
                     format!("Free more than `persistence.disk.reserve` on the file system of {place}"),
-                    named("df -h", &place, "df -h"),
+                    command_with_name("df -h", &place, "df -h"),
                 )
             };
             let what = Description::new(
                 format!("the store {name} is full: QoS 1 and 2 messages for persistent sessions are refused"),
                 format!("{cure}. The store then resumes by itself."),
             );
-            Some(Found::critical("store_full", name, what, next))
+            Some(AlarmCause::critical("store_full", name, what, next))
         }
         State::Down(why) => {
             let what = Description::new(
@@ -60,7 +60,7 @@ fn trouble(store: &Store, place: &Path) -> Option<Found> {
                 "Clients with a session are refused, and so are messages that must be stored. Repair the store or the \
                  connection to it. The node then resumes by itself.",
             );
-            Some(Found::critical("store_down", name, what, SHOW_STORE))
+            Some(AlarmCause::critical("store_down", name, what, SHOW_STORE))
         }
     }
 }
@@ -79,16 +79,16 @@ pub(super) async fn descriptors(
         let news = refused - counters.get(Metric::DescriptorsRefused);
         counters.add(Metric::DescriptorsRefused, news);
         let now = Instant::now();
-        last = if news > 0 { Some(now) } else { last.filter(|last| now.duration_since(*last) < CALM) };
+        last = if news > 0 { Some(now) } else { last.filter(|last| now.duration_since(*last) < QUIET_PERIOD) };
         let what = || {
             Description::new(
                 "new clients are disconnected: too many files and connections are open",
                 "Raise the limit on open files (LimitNOFILE=, ulimit -n), or set max_connections of the listeners.",
             )
-            .field("max_open_files", limits::descriptors_of_clients())
+            .field("max_open_files", limits::client_fd_limit())
         };
-        let next = named("brokerctl listeners --node", &node, "brokerctl listeners");
-        let alarm = |_| Found::critical("descriptors", "clients", what(), next);
+        let next = command_with_name("brokerctl listeners --node", &node, "brokerctl listeners");
+        let alarm = |_| AlarmCause::critical("descriptors", "clients", what(), next);
         alarms.report("descriptors", last.map(alarm).into_iter().collect(), now);
     }
 }
@@ -97,7 +97,7 @@ pub(super) async fn descriptors(
 pub(super) async fn certificates(listeners: Arc<Listeners>, alarms: Arc<Board>, stop: CancellationToken) {
     loop {
         let alarm = |(subject, what): (String, String)| {
-            let kind = if what.contains("clients refuse it") { Found::critical } else { Found::warning };
+            let kind = if what.contains("clients refuse it") { AlarmCause::critical } else { AlarmCause::warning };
             kind("certificate", &subject, Description::of_error(&what), "brokerctl tls reload")
         };
         alarms.report("certificates", listeners.troubles().into_iter().map(alarm).collect(), Instant::now());
@@ -127,11 +127,11 @@ pub(super) async fn queues(workers: Workers, alarms: Arc<Board>, stop: Cancellat
                 "Add the section, and run `brokerctl conf reload`. If the bridge is gone for good, `brokerctl sessions \
                  delete` deletes its session with these messages.",
             );
-            Found::warning(
+            AlarmCause::warning(
                 "bridge_unknown",
                 name,
                 what,
-                named("brokerctl sessions show", &session, "brokerctl sessions list"),
+                command_with_name("brokerctl sessions show", &session, "brokerctl sessions list"),
             )
         };
         let found = workers.unknown_bridges().await.into_iter().map(alarm).collect();
@@ -139,20 +139,20 @@ pub(super) async fn queues(workers: Workers, alarms: Arc<Board>, stop: Cancellat
     }
 }
 
-fn full_queue(client: String) -> Found {
+fn full_queue(client: String) -> AlarmCause {
     if let Some(name) = client.strip_prefix("$bridge/") {
         let what = Description::new(
             format!("the queue of the bridge {name} is full, and publishers are refused"),
             format!("Fix the target, or raise bridges.{name}.queue_bytes."),
         );
-        return Found::critical("queue_full", name, what, "brokerctl bridges list");
+        return AlarmCause::critical("queue_full", name, what, "brokerctl bridges list");
     }
     let what = Description::new(
         format!("the queue of client `{client}` is full, and publishers are refused"),
         "Check the client, or raise queue_bytes in its [[queue]].",
     );
-    let next = named("brokerctl clients show", &client, "brokerctl clients list");
-    Found::critical("queue_full", &client, what, next)
+    let next = command_with_name("brokerctl clients show", &client, "brokerctl clients list");
+    AlarmCause::critical("queue_full", &client, what, next)
 }
 
 /// Counts log lines that were dropped because nobody read them in time, until `stop`.
@@ -179,7 +179,7 @@ pub(super) async fn memory(overload: Arc<Overload>, taken: Gauge, alarms: Arc<Bo
         let alarm = |(used, limit, steps): (u64, u64, String)| {
             let remedy = "Find the largest queues, or raise node.max_memory.";
             let what = Description::new(format!("memory is low: {steps}"), remedy);
-            Found::critical(
+            AlarmCause::critical(
                 "overload",
                 "memory",
                 what.field("used_mib", used).field("limit_mib", limit),

@@ -1,19 +1,19 @@
 //! Exports metrics and the traces of sampled messages to OpenTelemetry collectors by OTLP. Never blocks other work:
 //! data that a collector does not accept is dropped and counted.
 
-mod figures;
+mod metric_export;
 mod post;
-mod steps;
+mod spans;
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use brokerd_admin::health::Subject;
-use brokerd_base::alarms::{Board, Description, Found, named};
-use brokerd_base::http_client::shown;
+use brokerd_base::alarms::{AlarmCause, Board, Description, command_with_name};
+use brokerd_base::http_client::escape_for_log;
 use brokerd_base::metrics::{Counters, Metric};
 use brokerd_base::time::wall_nanos;
-use brokerd_base::trace::Ways;
+use brokerd_base::trace::MessageTraces;
 use brokerd_config::{self as config, Collector, Protocol};
 use prost::Message;
 use proto::otlp::{AnyValue, InstrumentationScope, KeyValue, PartialSuccess, Resource, any_value};
@@ -27,23 +27,23 @@ pub struct Parts {
     pub node: String,
     pub subject: Arc<dyn Subject>,
     /// The steps of sampled messages, if they are recorded.
-    pub ways: Option<Arc<Ways>>,
+    pub ways: Option<Arc<MessageTraces>>,
     /// Receives an alarm if the collector accepts nothing.
     pub alarms: Arc<Board>,
     pub counters: Arc<Counters>,
 }
 
 /// The gRPC paths for both kinds of reports.
-const METRICS: &str = "/opentelemetry.proto.collector.metrics.v1.MetricsService/Export";
-const TRACES: &str = "/opentelemetry.proto.collector.trace.v1.TraceService/Export";
+const METRICS_PATH: &str = "/opentelemetry.proto.collector.metrics.v1.MetricsService/Export";
+const TRACES_PATH: &str = "/opentelemetry.proto.collector.trace.v1.TraceService/Export";
 
 /// The result of the last report of one kind.
 #[derive(Default)]
-struct Fate {
+struct ExportStatus {
     /// The collector that did not accept the last report, and the reason.
-    trouble: Option<(Collector, String)>,
+    error: Option<(Collector, String)>,
     /// The last logged reason for a partial refusal.
-    said: Option<String>,
+    last_logged: Option<String>,
 }
 
 /// Sends reports until `stop`. Returns at once if no collector is configured.
@@ -53,30 +53,32 @@ pub async fn run(parts: Parts, stop: CancellationToken) {
         return;
     }
     let (every, began) = (parts.settings.metrics, wall_nanos());
-    let (mut told, mut of_steps, mut of_figures) = (Instant::now(), Fate::default(), Fate::default());
+    let (mut told, mut of_steps, mut of_figures) = (Instant::now(), ExportStatus::default(), ExportStatus::default());
     let look = POLL_INTERVAL.min(if every.is_zero() { POLL_INTERVAL } else { every });
     while tokio::time::timeout(look, stop.cancelled()).await.is_err() {
         let telling = async {
             if let Some(to) = &steps {
-                parts.tell_steps(to, &mut of_steps).await;
+                parts.export_spans(to, &mut of_steps).await;
             }
             if let Some(to) = figures.as_ref().filter(|_| !every.is_zero() && told.elapsed() >= every) {
                 told = Instant::now();
-                parts.tell_figures(to, began, &mut of_figures).await;
+                parts.export_metrics(to, began, &mut of_figures).await;
             }
         };
         if stop.run_until_cancelled(telling).await.is_none() {
             return;
         }
-        let trouble = of_steps.trouble.as_ref().or(of_figures.trouble.as_ref());
+        let trouble = of_steps.error.as_ref().or(of_figures.error.as_ref());
         parts.alarms.report("otel", trouble.map(|(to, why)| alarm(to, why)).into_iter().collect(), Instant::now());
     }
 }
 
-fn alarm(to: &Collector, why: &str) -> Found {
+fn alarm(to: &Collector, why: &str) -> AlarmCause {
     let Collector { base, path, protocol, .. } = to;
     let (by, next) = match protocol {
-        Protocol::Http => ("http/protobuf", named("curl -i", &format!("{base}{path}"), "brokerctl conf show")),
+        Protocol::Http => {
+            ("http/protobuf", command_with_name("curl -i", &format!("{base}{path}"), "brokerctl conf show"))
+        }
         Protocol::Grpc => ("grpc", "brokerctl conf show otel".into()),
     };
     let what = Description::new(
@@ -84,31 +86,31 @@ fn alarm(to: &Collector, why: &str) -> Found {
         "Metrics and traces are lost. Clients are not affected. Check the collector, `otel.endpoint` and \
          `otel.protocol`.",
     );
-    Found::warning("otel", base, what, next)
+    AlarmCause::warning("otel", base, what, next)
 }
 
 impl Parts {
-    async fn tell_steps(&self, to: &Collector, fate: &mut Fate) {
+    async fn export_spans(&self, to: &Collector, fate: &mut ExportStatus) {
         let Some(message_traces) = &self.ways else { return };
         let steps = message_traces.take();
         let count = steps.len();
         if count > 0 {
-            let report = steps::request(self.resource(), steps);
-            self.tell(to, TRACES, report, fate).await;
-            if fate.trouble.is_some() {
+            let report = spans::request(self.resource(), steps);
+            self.export(to, TRACES_PATH, report, fate).await;
+            if fate.error.is_some() {
                 message_traces.lost(count);
             }
         }
         self.counters.add(Metric::OtelDropped, message_traces.dropped() - self.counters.get(Metric::OtelDropped));
     }
 
-    async fn tell_figures(&self, to: &Collector, began: u64, fate: &mut Fate) {
+    async fn export_metrics(&self, to: &Collector, began: u64, fate: &mut ExportStatus) {
         let (figures, histograms) = (self.subject.figures().await, self.subject.histograms());
-        let report = figures::request(self.resource(), &figures, &histograms, began, wall_nanos());
-        self.tell(to, METRICS, report, fate).await;
+        let report = metric_export::request(self.resource(), &figures, &histograms, began, wall_nanos());
+        self.export(to, METRICS_PATH, report, fate).await;
     }
 
-    async fn tell<M>(&self, to: &Collector, service: &'static str, report: M, fate: &mut Fate)
+    async fn export<M>(&self, to: &Collector, service: &'static str, report: M, fate: &mut ExportStatus)
     where
         M: Message + Default + 'static,
     {
@@ -118,8 +120,8 @@ impl Parts {
                 self.counters.add(Metric::OtelRejected, u64::try_from(refused.rejected).unwrap_or(0));
                 let (rejected, is_whole) = (refused.rejected, refused == PartialSuccess::default());
                 let reason = (!is_whole).then_some(refused.error_message);
-                if let Some(reason) = reason.as_deref().filter(|_| reason != fate.said) {
-                    let reason = shown(reason);
+                if let Some(reason) = reason.as_deref().filter(|_| reason != fate.last_logged) {
+                    let reason = escape_for_log(reason);
                     tracing::warn!(
                         endpoint = to.base,
                         rejected,
@@ -127,11 +129,11 @@ impl Parts {
                         "OpenTelemetry refuses a part of what it takes"
                     );
                 }
-                (fate.trouble, fate.said) = (None, reason);
+                (fate.error, fate.last_logged) = (None, reason);
             }
             Err(why) => {
                 self.counters.inc(Metric::OtelFailures);
-                fate.trouble = Some((to.clone(), why));
+                fate.error = Some((to.clone(), why));
             }
         }
     }

@@ -1,7 +1,7 @@
 //! Sends one report to a collector, by HTTP/1.1 or gRPC. Each report has its own connection, because they are seconds
 //! apart. Limits the time and the size of the response.
 
-use brokerd_base::http_client::{self, Question, shown};
+use brokerd_base::http_client::{self, HttpRequest, escape_for_log};
 use brokerd_config::{Collector, Protocol};
 use hyper::header::{ACCEPT, CONTENT_TYPE, HeaderMap, HeaderName, HeaderValue};
 use hyper::http::uri::PathAndQuery;
@@ -12,7 +12,7 @@ use tonic::metadata::{AsciiMetadataKey, AsciiMetadataValue};
 use tonic::transport::Endpoint;
 use tonic_prost::ProstCodec;
 
-const LARGEST_ANSWER: usize = 64 * 1024;
+const MAX_RESPONSE_SIZE: usize = 64 * 1024;
 
 /// Sends a report. Returns the refused part of an accepted report. `service` is the gRPC path.
 ///
@@ -24,29 +24,29 @@ where
 {
     let posting = async {
         match to.protocol {
-            Protocol::Http => by_http(to, report.encode_to_vec()).await,
-            Protocol::Grpc => by_grpc(to, service, report).await,
+            Protocol::Http => post_http(to, report.encode_to_vec()).await,
+            Protocol::Grpc => post_grpc(to, service, report).await,
         }
     };
     let posted = tokio::time::timeout(to.timeout, posting).await;
     posted.unwrap_or_else(|_| Err(format!("no answer within {:?}", to.timeout)))
 }
 
-async fn by_http(to: &Collector, body: Vec<u8>) -> Result<PartialSuccess, String> {
+async fn post_http(to: &Collector, body: Vec<u8>) -> Result<PartialSuccess, String> {
     const PROTOBUF: HeaderValue = HeaderValue::from_static("application/x-protobuf");
     let mut headers = HeaderMap::from_iter([(CONTENT_TYPE, PROTOBUF), (ACCEPT, PROTOBUF)]);
     for (name, value) in &to.headers {
         let header = name.parse::<HeaderName>().ok().zip(value.expose().parse().ok());
-        headers.extend([header.ok_or_else(|| format!("the header `{}` is not valid in HTTP", shown(name)))?]);
+        headers.extend([header.ok_or_else(|| format!("the header `{}` is not valid in HTTP", escape_for_log(name)))?]);
     }
     let (base, path, json) = (&*to.base, &*to.path, Some(body.into()));
     // An unreadable response with a success status still means that the report was accepted.
-    let answer = match http_client::send(Question {
+    let answer = match http_client::send(HttpRequest {
         base,
         path,
         json,
         headers,
-        largest: LARGEST_ANSWER,
+        largest: MAX_RESPONSE_SIZE,
         ..<_>::default()
     })
     .await
@@ -59,7 +59,7 @@ async fn by_http(to: &Collector, body: Vec<u8>) -> Result<PartialSuccess, String
     Ok(answer.and_then(|answer| answer.partial_success).unwrap_or_default())
 }
 
-async fn by_grpc<M>(to: &Collector, service: &'static str, report: M) -> Result<PartialSuccess, String>
+async fn post_grpc<M>(to: &Collector, service: &'static str, report: M) -> Result<PartialSuccess, String>
 where
     M: Message + Default + 'static,
 {
@@ -68,7 +68,7 @@ where
         let cause = std::error::Error::source(&error).map(|cause| format!(": {cause}")).unwrap_or_default();
         format!("cannot connect: {error}{cause}")
     })?;
-    let mut client = Grpc::new(channel).max_decoding_message_size(LARGEST_ANSWER);
+    let mut client = Grpc::new(channel).max_decoding_message_size(MAX_RESPONSE_SIZE);
     client.ready().await.map_err(|error| format!("the connection broke: {error}"))?;
     let mut request = tonic::Request::new(report);
     for (name, value) in &to.headers {
@@ -79,7 +79,8 @@ where
     }
     let codec = ProstCodec::<M, ExportResponse>::default();
     let answer = client.unary(request, PathAndQuery::from_static(service), codec).await;
-    let answer = answer.map_err(|status| format!("it answers {:?}: {}", status.code(), shown(status.message())))?;
+    let answer =
+        answer.map_err(|status| format!("it answers {:?}: {}", status.code(), escape_for_log(status.message())))?;
     Ok(answer.into_inner().partial_success.unwrap_or_default())
 }
 
@@ -109,7 +110,7 @@ mod tests {
     }
 
     /// Answers one report. In gRPC over HTTP/2, a flag and a length precede each message, and the status follows.
-    async fn take(
+    async fn handle_report(
         request: Request<Incoming>,
     ) -> Result<Response<impl hyper::body::Body<Data = Bytes, Error = Infallible>>, Infallible> {
         assert_eq!(
@@ -131,7 +132,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn refused_otel_report_is_returned() {
+    async fn partial_success_is_returned() {
         for protocol in [Protocol::Http, Protocol::Grpc] {
             let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
             let to = Collector {
@@ -144,9 +145,11 @@ mod tests {
             let collector = tokio::spawn(async move {
                 let stream = TokioIo::new(listener.accept().await.unwrap().0);
                 match protocol {
-                    Protocol::Http => http1::Builder::new().serve_connection(stream, service_fn(take)).await,
+                    Protocol::Http => http1::Builder::new().serve_connection(stream, service_fn(handle_report)).await,
                     Protocol::Grpc => {
-                        http2::Builder::new(TokioExecutor::new()).serve_connection(stream, service_fn(take)).await
+                        http2::Builder::new(TokioExecutor::new())
+                            .serve_connection(stream, service_fn(handle_report))
+                            .await
                     }
                 }
             });

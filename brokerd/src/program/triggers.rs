@@ -53,11 +53,11 @@ pub(super) struct WatchedFiles {
 
 impl WatchedFiles {
     /// Call the constructors and [`Self::with`] before the files are read, so that no change is missed.
-    pub(super) fn of_configuration(main: Option<PathBuf>) -> Self {
+    pub(super) fn for_config(main: Option<PathBuf>) -> Self {
         Self { loaded: versions(main.clone()), main, needs_replacement: true }
     }
 
-    pub(super) fn of_secrets(named: Vec<PathBuf>) -> Self {
+    pub(super) fn for_secrets(named: Vec<PathBuf>) -> Self {
         Self { loaded: versions(named), main: None, needs_replacement: false }
     }
 
@@ -134,12 +134,12 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn files_that_may_be_half_written_are_not_a_change() {
+    async fn half_written_files_are_ignored() {
         let directory = tempfile::tempdir().unwrap();
         let [main, users] = ["main", "users"].map(|name| directory.path().join(name));
         write(&main, "old");
         write(&users, "old");
-        let mut watched = WatchedFiles::of_configuration(Some(main.clone())).with(vec![users.clone()]);
+        let mut watched = WatchedFiles::for_config(Some(main.clone())).with(vec![users.clone()]);
         for (change, file, text, is_change) in [
             (write as fn(&Path, &str), &users, "", false),
             (write, &users, "half", false),
@@ -159,7 +159,7 @@ mod tests {
     async fn every_change_of_a_secret_counts() {
         let file = tempfile::NamedTempFile::new().unwrap();
         write(file.path(), "old");
-        let mut watched = WatchedFiles::of_secrets(vec![file.path().to_owned()]);
+        let mut watched = WatchedFiles::for_secrets(vec![file.path().to_owned()]);
         assert!(!has_changed(&mut watched, file.path()).await);
         for text in ["newer", ""] {
             write(file.path(), text);

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 /// The names of the averages, and their periods in seconds.
-pub(super) const SPANS: [(&str, f64); 3] = [("1min", 60.0), ("5min", 300.0), ("15min", 900.0)];
+pub(super) const PERIODS: [(&str, f64); 3] = [("1min", 60.0), ("5min", 300.0), ("15min", 900.0)];
 
 /// Not a counter of `broker metrics`.
 pub(super) const SOCKETS: &str = "sockets";
@@ -24,7 +24,7 @@ pub(super) const LOADS: [(&str, &str); 9] = [
 #[derive(Debug, Default)]
 pub(super) struct Loads {
     last: [u64; LOADS.len()],
-    averages: [[f64; SPANS.len()]; LOADS.len()],
+    averages: [[f64; PERIODS.len()]; LOADS.len()],
 }
 
 impl Loads {
@@ -39,16 +39,16 @@ impl Loads {
             let risen = now.saturating_sub(std::mem::replace(&mut self.last[at], now));
             #[expect(clippy::cast_precision_loss, reason = "an average of two decimals")]
             let a_minute = risen as f64 * 60.0 / seconds;
-            for (average, (_, span)) in self.averages[at].iter_mut().zip(SPANS) {
+            for (average, (_, span)) in self.averages[at].iter_mut().zip(PERIODS) {
                 *average = a_minute + (-seconds / span).exp() * (*average - a_minute);
             }
         }
     }
 
-    /// The averages of each of [`LOADS`], by [`SPANS`].
+    /// The averages of each of [`LOADS`], by [`PERIODS`].
     pub(super) fn averages(&self) -> impl Iterator<Item = (&'static str, &'static str, f64)> {
         LOADS.iter().zip(&self.averages).flat_map(|((name, _), averages)| {
-            SPANS.iter().zip(averages).map(move |((span, _), average)| (*name, *span, *average))
+            PERIODS.iter().zip(averages).map(move |((span, _), average)| (*name, *span, *average))
         })
     }
 }

@@ -63,7 +63,7 @@ pub struct Sys {
     mailboxes: Arc<dyn Mailboxes>,
     loads: Loads,
     /// The uptime at the last publication.
-    at: Duration,
+    last_uptime: Duration,
 }
 
 /// Creates the empty store for the latest values. Also give it to the workers, because new subscribers read it.
@@ -76,7 +76,7 @@ impl Sys {
     #[must_use]
     pub fn new(sources: Sources, tree: Arc<Retained>, index: Arc<Index>, mailboxes: Arc<dyn Mailboxes>) -> Self {
         let counters = sources.metrics.block();
-        Self { sources, counters, tree, index, mailboxes, loads: Loads::default(), at: Duration::ZERO }
+        Self { sources, counters, tree, index, mailboxes, loads: Loads::default(), last_uptime: Duration::ZERO }
     }
 
     /// Publishes every `interval` until `stop`.
@@ -91,8 +91,8 @@ impl Sys {
         let metrics = self.sources.metrics.totals();
         let counters: Vec<_> = metrics.iter().copied().chain([(load::SOCKETS, figures.sockets)]).collect();
         let uptime = self.sources.time.uptime();
-        self.loads.observe(&counters, uptime.saturating_sub(self.at));
-        self.at = uptime;
+        self.loads.observe(&counters, uptime.saturating_sub(self.last_uptime));
+        self.last_uptime = uptime;
         let values = tree::values(&Snapshot {
             node: &self.sources.node,
             version: self.sources.version,

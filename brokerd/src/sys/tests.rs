@@ -34,7 +34,7 @@ fn tree(loads: &Loads) -> BTreeMap<String, String> {
 }
 
 #[test]
-fn values_stand_under_the_names_of_emqx_and_of_mosquitto() {
+fn tree_has_emqx_and_mosquitto_topics() {
     let tree = tree(&Loads::default());
     for (topic, value) in [
         ("$SYS/brokers", "b1,b2"),
@@ -73,7 +73,7 @@ fn steady_rate_becomes_the_load() {
 }
 
 #[test]
-fn the_store_has_room_for_every_counter_several_times() {
+fn store_limits_fit_all_counters() {
     let topics = brokerd_base::metrics::NAMES.len() + 64;
     assert!(topics * 4 < LIMITS.max_messages && LIMITS.max_messages * 512 <= LIMITS.max_bytes);
 }

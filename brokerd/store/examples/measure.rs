@@ -1,4 +1,4 @@
-//! Measures a store in a directory. `PLACE` can also be a Redis address as in the configuration:
+//! Measures a store in a directory. `CURSOR_PREFIX` can also be a Redis address as in the configuration:
 //! `measure PLACE write|recover|drain|fanout|groups|every|none [MESSAGES] [SESSIONS] [BATCH]`.
 //! Each phase needs its own process, so that `recover` measures a real recovery. This is not part of the broker.
 //!
@@ -16,7 +16,7 @@ use store::{
     Backend, Batch, Body, Claim, Commit, DiskSettings, Entry, Op, ServerSettings, SessionRecord, Settings, Sid, Store,
 };
 
-const PAYLOAD: usize = 256;
+const PAYLOAD_SIZE: usize = 256;
 
 fn main() {
     let arguments: Vec<String> = std::env::args().collect();
@@ -29,26 +29,26 @@ fn main() {
         "every" => Commit::Every,
         _ => Commit::Group,
     };
-    let server = server(&directory);
+    let server = start_server(&directory);
     let begin = Instant::now();
     let front = Settings { commit, ..Settings::default() };
     let store = match &server {
-        None if directory.contains("://") => in_redis(&directory, front),
+        None if directory.contains("://") => open_redis(&directory, front),
         None => Store::embedded(store::disk(&settings(&directory)).unwrap(), front).unwrap(),
-        Some(server) => Store::remote(runtime.block_on(remote(server)), front, runtime.handle()),
+        Some(server) => Store::remote(runtime.block_on(open_remote(server)), front, runtime.handle()),
     };
-    println!("open {:.2} s, {}", begin.elapsed().as_secs_f64(), memory());
+    println!("open {:.2} s, {}", begin.elapsed().as_secs_f64(), memory_usage());
     runtime.block_on(async {
         match phase {
             "write" => write(&store, messages, sessions, number(5, 64)).await,
             "recover" => recover(&store, begin).await,
             "drain" => drain(&store).await,
             "fanout" => fanout(&store).await,
-            "none" | "every" | "groups" => groups(&store, commit).await,
+            "none" | "every" | "groups" => measure_commits(&store, commit).await,
             other => panic!("no phase {other}"),
         }
         let stats = store.stats();
-        println!("disk {} MB, {}, commits {}", stats.backend.disk_bytes >> 20, memory(), stats.commits);
+        println!("disk {} MB, {}, commits {}", stats.backend.disk_bytes >> 20, memory_usage(), stats.commits);
         println!("commit times {:?}", stats.commit_micros);
     });
     let begin = Instant::now();
@@ -56,7 +56,7 @@ fn main() {
     println!("close {:.2} s", begin.elapsed().as_secs_f64());
 }
 
-fn in_redis(address: &str, front: Settings) -> Store {
+fn open_redis(address: &str, front: Settings) -> Store {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
     let mut settings = store::RedisSettings::new(address.to_owned());
     settings.timeout = Duration::from_secs(30);
@@ -66,7 +66,7 @@ fn in_redis(address: &str, front: Settings) -> Store {
     store
 }
 
-fn server(directory: &str) -> Option<Server> {
+fn start_server(directory: &str) -> Option<Server> {
     match directory {
         "postgres" => Some(Server::start(Kind::Postgres)),
         "mariadb" => Some(Server::start(Kind::Mariadb)),
@@ -74,7 +74,7 @@ fn server(directory: &str) -> Option<Server> {
     }
 }
 
-async fn remote(server: &Server) -> Arc<dyn Backend> {
+async fn open_remote(server: &Server) -> Arc<dyn Backend> {
     let settings = ServerSettings {
         database: server.database(),
         user: server.user().into(),
@@ -100,14 +100,14 @@ fn settings(directory: &str) -> DiskSettings {
 }
 
 /// Resident memory, its anonymous part, and the peak.
-fn memory() -> String {
+fn memory_usage() -> String {
     let status = std::fs::read_to_string("/proc/self/status").unwrap();
     let line = |name: &str| status.lines().find(|line| line.starts_with(name)).unwrap().replace("\t", " ");
     format!("{} {} {}", line("VmRSS"), line("RssAnon"), line("VmHWM"))
 }
 
 fn message(sequence: u64) -> Arc<Message> {
-    let mut message = Message::new("plant/7/line/3/temperature", &[], &[b'x'; PAYLOAD]);
+    let mut message = Message::new("plant/7/line/3/temperature", &[], &[b'x'; PAYLOAD_SIZE]);
     message.id = MessageId { origin: 1, worker: 1, sequence };
     message.qos = Qos::AtLeastOnce;
     Arc::new(message)
@@ -154,7 +154,7 @@ async fn write(store: &Store, messages: u64, sessions: u64, size: u64) {
                 held: None,
             })
         });
-        for claimed in all(claims).await {
+        for claimed in join_all(claims).await {
             sids.push(claimed.unwrap().sid);
         }
     }
@@ -182,7 +182,7 @@ async fn write(store: &Store, messages: u64, sessions: u64, size: u64) {
     println!("enqueue {:.0}/s durable, {size} a batch", messages as f64 / begin.elapsed().as_secs_f64());
 }
 
-async fn all<T>(futures: impl Iterator<Item = impl Future<Output = T>>) -> Vec<T> {
+async fn join_all<T>(futures: impl Iterator<Item = impl Future<Output = T>>) -> Vec<T> {
     let mut waiting: Vec<_> = futures.map(|future| (Box::pin(future), None)).collect();
     std::future::poll_fn(|cx| {
         let mut is_done = true;
@@ -229,7 +229,7 @@ async fn recover(store: &Store, begin: Instant) {
         println!(
             "{sessions} sessions, {entries} entries counted at {:.2} s, {}",
             begin.elapsed().as_secs_f64(),
-            memory()
+            memory_usage()
         );
     }
 }
@@ -286,7 +286,7 @@ async fn fanout(store: &Store) {
     println!("fan-out to 10,000: {:.1} ms each, {:.0} entries/s", took * 50.0, 200_000.0 / took);
 }
 
-async fn groups(store: &Store, commit: Commit) {
+async fn measure_commits(store: &Store, commit: Commit) {
     let claim = Claim { client_id: "groups".into(), epoch: 1, node: "a".into(), is_clean: true, held: None };
     let sid = store.claim(claim).await.unwrap().sid;
     let mut seq = 0;

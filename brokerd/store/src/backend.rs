@@ -8,7 +8,7 @@ use async_trait::async_trait;
 use mqtt::message::SharedMessage;
 use mqtt::{MessageId, PacketId, Qos};
 
-use crate::embedded::copy::Outgoing;
+use crate::embedded::replica::Outgoing;
 use crate::error::StoreError;
 use crate::note::Note;
 use crate::op::{Entry, Op, Outcome};
@@ -52,14 +52,14 @@ pub struct Claim {
 }
 
 impl Claim {
-    pub(crate) fn is_again(&self, epoch: u64, node: &str) -> bool {
+    pub(crate) fn is_retry(&self, epoch: u64, node: &str) -> bool {
         self.epoch == epoch && *self.node == *node
     }
 
     /// Whether the store must grant the claim, given the stored epoch and owner.
     pub(crate) fn is_granted(&self, epoch: u64, node: &str) -> bool {
         let is_held = self.held.is_none_or(|held| epoch <= held && *self.node == *node);
-        self.is_again(epoch, node) || (self.epoch > epoch && is_held)
+        self.is_retry(epoch, node) || (self.epoch > epoch && is_held)
     }
 }
 

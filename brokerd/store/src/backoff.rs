@@ -88,7 +88,7 @@ impl Backoff {
 
     /// Reports a server that accepts connections, but closes them without an answer.
     pub fn fail(&self, why: &str) {
-        self.pause(why, MAX_PAUSE);
+        self.start_pause(why, MAX_PAUSE);
     }
 
     /// Allows the next attempt at once, because an operator may have corrected the cause.
@@ -98,7 +98,7 @@ impl Backoff {
         }
     }
 
-    fn pause(&self, why: &str, max_pause: Duration) {
+    fn start_pause(&self, why: &str, max_pause: Duration) {
         let (mut state, now) = (self.state.lock(), Instant::now());
         let pause = match &state.last_failure {
             Some(last) if now < last.until => last.pause, // connections that fail together count once
@@ -121,7 +121,7 @@ impl Attempt<'_> {
     /// `max_pause` replaces the usual limit, for a server that punishes this kind of failure.
     pub fn fail(mut self, why: &str, max_pause: Option<Duration>) {
         if let Some(backoff) = self.backoff.take() {
-            backoff.pause(why, max_pause.unwrap_or(MAX_PAUSE));
+            backoff.start_pause(why, max_pause.unwrap_or(MAX_PAUSE));
         }
     }
 }

@@ -41,7 +41,9 @@ pub use self::redis::{RedisSettings, redis, redis_with};
 pub use backend::{
     Backend, Caps, Claim, Claimed, Delayed, Expired, Opening, Page, Retained, SessionHead, Stored, Survives, Waiting,
 };
-pub use embedded::copy::{DiskReplicas, Held, Moved, Next, Outgoing, Piece, Progress, Replicas, Taken};
+pub use embedded::replica::{
+    ChunkAck, DiskReplicas, Moved, Next, Outgoing, Progress, ReplicaStore, Replicas, RowChunk,
+};
 pub use embedded::{DiskSettings, disk};
 pub use embedded::{copied_memory, memory, shared_memory};
 pub use error::{State, StoreError};
@@ -63,5 +65,5 @@ pub use format::{
 
 /// The log message after changes went to another server than before.
 #[cfg(any(feature = "redis", feature = "sql"))]
-const ANOTHER_SERVER: &str =
+const SERVER_CHANGED: &str =
     "the store is now another server, or the same one after a restart: changes that it does not have are lost";

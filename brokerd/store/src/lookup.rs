@@ -121,9 +121,9 @@ impl Lookup {
     pub fn new(database: &Database, query: Query) -> Result<Self, String> {
         let server: Box<dyn Connect> = match query {
             #[cfg(feature = "postgres")]
-            Query::Postgres(text) => Box::new(crate::postgres::lookup::Server::new(&database.sql(), text)?),
+            Query::Postgres(text) => Box::new(crate::postgres::lookup::Server::new(&database.sql_settings(), text)?),
             #[cfg(feature = "mysql")]
-            Query::Mysql(text) => Box::new(crate::mysql::lookup::Server::new(&database.sql(), text)?),
+            Query::Mysql(text) => Box::new(crate::mysql::lookup::Server::new(&database.sql_settings(), text)?),
             #[cfg(feature = "redis")]
             Query::Redis => Box::new(crate::redis::lookup::Server::new(database)?),
             #[allow(unreachable_patterns)]
@@ -137,7 +137,7 @@ impl Lookup {
     /// # Errors
     /// See [`LookupError`].
     pub async fn run(&self, values: &[Option<String>]) -> Result<Rows, LookupError> {
-        if let Some(idle) = self.take() {
+        if let Some(idle) = self.take_idle() {
             match self.run_on(idle, values).await {
                 // The server may have closed all idle connections.
                 Err(LookupError::Connection(_)) => self.close(),
@@ -167,7 +167,7 @@ impl Lookup {
         self.idle.lock().clear();
     }
 
-    fn take(&self) -> Option<(Instant, Box<dyn Connection>)> {
+    fn take_idle(&self) -> Option<(Instant, Box<dyn Connection>)> {
         let mut idle = self.idle.lock();
         idle.retain(|(opened, _)| opened.elapsed() < MAX_AGE);
         idle.pop()
@@ -189,7 +189,7 @@ impl Lookup {
 
 #[cfg(feature = "sql")]
 impl Database {
-    fn sql(&self) -> crate::ServerSettings {
+    fn sql_settings(&self) -> crate::ServerSettings {
         crate::ServerSettings {
             database: self.name.clone(),
             user: self.user.clone().unwrap_or_default(),

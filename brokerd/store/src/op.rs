@@ -178,7 +178,7 @@ pub struct Outcome {
 }
 
 /// Whether a batch contains a QoS 2 PUBLISH and a refused entry.
-pub(crate) fn is_unreceived(ops: &[Op], is_refused: impl Fn(&Op) -> bool) -> bool {
+pub(crate) fn cancels_receipt(ops: &[Op], is_refused: impl Fn(&Op) -> bool) -> bool {
     ops.iter().any(|op| matches!(op, Op::Received { .. }))
         && ops.iter().any(|op| matches!(op, Op::Enqueue { .. }) && is_refused(op))
 }

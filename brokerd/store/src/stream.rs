@@ -21,14 +21,14 @@ impl<S: AsyncRead + AsyncWrite + Send + Unpin + 'static> Stream for S {}
 /// Connects to the first address of a name that answers.
 pub(crate) async fn tcp(address: impl ToSocketAddrs) -> io::Result<TcpStream> {
     /// The delay between attempts (RFC 8305, 5).
-    const DELAY: Duration = Duration::from_millis(250);
+    const ATTEMPT_DELAY: Duration = Duration::from_millis(250);
     let mut addresses = tokio::net::lookup_host(address).await?.collect::<Vec<_>>().into_iter();
     let (mut attempts, mut last) = (JoinSet::new(), io::Error::other("the name has no address"));
     loop {
         if let Some(address) = addresses.next() {
             attempts.spawn(TcpStream::connect(address));
         }
-        let Ok(ended) = tokio::time::timeout(DELAY, attempts.join_next()).await else { continue };
+        let Ok(ended) = tokio::time::timeout(ATTEMPT_DELAY, attempts.join_next()).await else { continue };
         match ended.ok_or(last)?? {
             Ok(stream) => return stream.set_nodelay(true).map(|()| stream),
             Err(error) => last = error,
@@ -38,7 +38,7 @@ pub(crate) async fn tcp(address: impl ToSocketAddrs) -> io::Result<TcpStream> {
 
 /// Reads the file of `tls_ca`.
 #[cfg(any(feature = "mysql", feature = "postgres"))]
-pub(crate) fn trust(path: &std::path::Path) -> Result<Arc<ClientConfig>, String> {
+pub(crate) fn client_config(path: &std::path::Path) -> Result<Arc<ClientConfig>, String> {
     if path.as_os_str() == files::tls::ANY_CERTIFICATE {
         return files::tls::unverified_client(None).map(Arc::new);
     }
@@ -55,6 +55,6 @@ pub(crate) async fn encrypt<S: Stream>(stream: S, trust: Arc<ClientConfig>, host
 #[cfg(all(test, feature = "postgres"))]
 #[test]
 fn empty_path_does_not_turn_the_verification_off() {
-    assert!(trust("".as_ref()).is_err());
-    assert!(trust(files::tls::ANY_CERTIFICATE.as_ref()).is_ok());
+    assert!(client_config("".as_ref()).is_err());
+    assert!(client_config(files::tls::ANY_CERTIFICATE.as_ref()).is_ok());
 }

@@ -13,11 +13,11 @@ use mqtt::{Message, MessageId, PacketId, Qos};
 use store::{Backend, Batch, Body, Claim, DiskSettings, Entry, Op, Settings, Sid, Store};
 
 /// The number of batches whose entries stay in a queue.
-const LEFT: u64 = 3000;
+const BACKLOG: u64 = 3000;
 /// The length of the queue that a client drains.
 const WINDOW: u64 = 50;
 /// The number of QoS 2 packet identifiers in use at a time.
-const OPEN: u64 = 20;
+const OPEN_IDS: u64 = 20;
 
 fn settings(directory: &Path) -> DiskSettings {
     // Small tables are written and compacted within a round.
@@ -59,10 +59,10 @@ fn ops(batch: u64, [drained, full, inline]: [Sid; 3]) -> Vec<Op> {
     if let Some(old) = batch.checked_sub(WINDOW) {
         ops.push(Op::Ack { sid: drained, epoch: 1, seq: old });
     }
-    if let Some(old) = batch.checked_sub(OPEN) {
+    if let Some(old) = batch.checked_sub(OPEN_IDS) {
         ops.push(Op::ReceivedReleased { sid: drained, epoch: 1, packet_id: packet_id(old) });
     }
-    if let Some(old) = batch.checked_sub(LEFT) {
+    if let Some(old) = batch.checked_sub(BACKLOG) {
         ops.extend([full, inline].map(|sid| Op::Ack { sid, epoch: 1, seq: old }));
     }
     ops
@@ -153,7 +153,7 @@ async fn verify(directory: &Path, story: &str) -> u64 {
     let entries = fetch(inline).await;
     let last = entries.last().map_or(0, |entry| entry.seq);
     assert!(last >= acknowledged, "{story}: {acknowledged} was acknowledged, {last} is the last that is there");
-    for (name, sid, left) in [("inline", inline, LEFT), ("full", full, LEFT), ("drained", drained, WINDOW)] {
+    for (name, sid, left) in [("inline", inline, BACKLOG), ("full", full, BACKLOG), ("drained", drained, WINDOW)] {
         let entries = fetch(sid).await;
         let expected = (last + 1).saturating_sub(left).max(1)..=last;
         let found: Vec<u64> = entries.iter().map(|entry| entry.seq).collect();
@@ -163,12 +163,12 @@ async fn verify(directory: &Path, story: &str) -> u64 {
     }
     let claim = Claim { client_id: "drained".into(), epoch: 1, node: "a".into(), is_clean: false, held: None };
     let mut received = store.claim(&claim).await.unwrap().received;
-    let mut expected: Vec<PacketId> = ((last + 1).saturating_sub(OPEN).max(1)..=last).map(packet_id).collect();
+    let mut expected: Vec<PacketId> = ((last + 1).saturating_sub(OPEN_IDS).max(1)..=last).map(packet_id).collect();
     received.sort_unstable();
     expected.sort_unstable();
     assert_eq!(received, expected, "{story}: QoS 2 packet ids after {last}");
     while store.maintain().await.unwrap() {}
-    assert_eq!(store.stats().shared_messages, last.min(LEFT), "{story}: messages that are named");
+    assert_eq!(store.stats().shared_messages, last.min(BACKLOG), "{story}: messages that are named");
     assert_eq!(store.stats().corrupt, 0, "{story}");
     last
 }

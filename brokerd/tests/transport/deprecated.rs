@@ -12,7 +12,7 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
 use crate::mqtt::{Client, Version};
-use crate::node::{Node, soon};
+use crate::node::{Node, wait_for};
 
 async fn node_with_client() -> (Node, Client) {
     let node = Node::start(&["listeners.tcp.default.bind=127.0.0.1:0"]).await;
@@ -45,7 +45,7 @@ async fn start_runs_bridges_until_the_token_is_cancelled() {
 
     stop.cancel();
     tasks.close();
-    soon("the end of the bridges", tasks.wait()).await;
+    wait_for("the end of the bridges", tasks.wait()).await;
     assert!(bridges.order("cloud", |_| Ok(())).await != Some(Ok(())), "the bridge still runs");
     publisher.ping().await;
     local.broker.stop().await;

@@ -2,7 +2,7 @@
 
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
-use crate::node::{Io, soon};
+use crate::node::{Io, wait_for};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Version {
@@ -71,7 +71,7 @@ impl Client {
 
     /// The next packet; `None` at the end of the connection.
     pub(crate) async fn next_or_end(&mut self) -> Option<Packet> {
-        soon("a packet", async {
+        wait_for("a packet", async {
             let first = self.io.read_u8().await.ok()?;
             let (mut length, mut shift) = (0_usize, 0);
             loop {
@@ -145,7 +145,7 @@ impl Client {
     }
 
     /// Reads until the connection closes. Returns the reason code of an MQTT 5 DISCONNECT, if one arrived.
-    pub(crate) async fn end(&mut self) -> Option<u8> {
+    pub(crate) async fn await_close(&mut self) -> Option<u8> {
         let mut reason = None;
         while let Some((first, body)) = self.next_or_end().await {
             if first == 0xe0 {

@@ -15,10 +15,10 @@ use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::net::{TcpStream, UnixStream};
 use tokio_rustls::TlsConnector;
 
-pub(crate) const SOON: Duration = Duration::from_secs(20);
+pub(crate) const TIMEOUT: Duration = Duration::from_secs(20);
 
-pub(crate) async fn soon<T>(what: &str, future: impl Future<Output = T>) -> T {
-    tokio::time::timeout(SOON, future).await.unwrap_or_else(|_| panic!("{what} did not come"))
+pub(crate) async fn wait_for<T>(what: &str, future: impl Future<Output = T>) -> T {
+    tokio::time::timeout(TIMEOUT, future).await.unwrap_or_else(|_| panic!("{what} did not come"))
 }
 
 pub(crate) struct Node {
@@ -30,7 +30,7 @@ impl Node {
     /// Starts a node with these settings. `DIR` in them is its directory, which has a certificate named `server`.
     pub(crate) async fn start(sets: &[&str]) -> Self {
         let directory = tempfile::tempdir().unwrap();
-        issue(directory.path(), "server");
+        issue_cert(directory.path(), "server");
         let broker = Self::try_start(directory.path(), sets).await.unwrap();
         Self { directory, broker }
     }
@@ -64,7 +64,7 @@ impl Node {
 
     /// Waits until a counter reaches `expected`. It may rise after the client has seen the connection close.
     pub(crate) async fn until_metric(&self, name: &str, expected: u64) {
-        let counted = tokio::time::timeout(SOON, async {
+        let counted = tokio::time::timeout(TIMEOUT, async {
             while self.metric(name) < expected {
                 tokio::time::sleep(Duration::from_millis(2)).await;
             }
@@ -79,12 +79,12 @@ impl Node {
 
     pub(crate) async fn try_tls(&self, id: &str, config: &Arc<ClientConfig>) -> std::io::Result<Io> {
         let stream = TcpStream::connect(self.address(id)).await?;
-        secure(Box::new(stream), config).await
+        connect_tls(Box::new(stream), config).await
     }
 }
 
 /// The settings of a TLS listener `name`.
-pub(crate) fn tls_sets(kind: &str, name: &str) -> Vec<String> {
+pub(crate) fn tls_settings(kind: &str, name: &str) -> Vec<String> {
     let key = format!("listeners.{kind}.{name}");
     vec![
         format!("{key}.bind=127.0.0.1:0"),
@@ -94,7 +94,7 @@ pub(crate) fn tls_sets(kind: &str, name: &str) -> Vec<String> {
 }
 
 /// Writes `<name>.pem` and `<name>.key`: a self-signed certificate for localhost.
-pub(crate) fn issue(directory: &Path, name: &str) -> rcgen::CertifiedKey<rcgen::KeyPair> {
+pub(crate) fn issue_cert(directory: &Path, name: &str) -> rcgen::CertifiedKey<rcgen::KeyPair> {
     let made = rcgen::generate_simple_self_signed(vec!["localhost".to_owned(), "127.0.0.1".to_owned()]).unwrap();
     std::fs::write(directory.join(format!("{name}.pem")), made.cert.pem()).unwrap();
     std::fs::write(directory.join(format!("{name}.key")), made.signing_key.serialize_pem()).unwrap();
@@ -120,7 +120,7 @@ pub(crate) trait Stream: AsyncRead + AsyncWrite + Send + Unpin {}
 impl<T: AsyncRead + AsyncWrite + Send + Unpin> Stream for T {}
 pub(crate) type Io = Box<dyn Stream>;
 
-pub(crate) async fn secure(stream: Io, config: &Arc<ClientConfig>) -> std::io::Result<Io> {
+pub(crate) async fn connect_tls(stream: Io, config: &Arc<ClientConfig>) -> std::io::Result<Io> {
     let name = ServerName::try_from("localhost").unwrap();
     let stream = TlsConnector::from(config.clone()).connect(name, stream).await?;
     Ok(Box::new(stream))
@@ -138,7 +138,7 @@ pub(crate) async fn web_socket(mut stream: Io) -> Io {
     assert!(answer.to_lowercase().contains("\r\nsec-websocket-protocol: mqtt\r\n"), "{answer}");
     assert!(answer.contains("s3pPLMBiTxaQ9kYGzzhZRbK+xOo="), "RFC 6455, 1.3: {answer}");
     let (near, far) = tokio::io::duplex(64 * 1024);
-    tokio::spawn(carry(far, stream));
+    tokio::spawn(relay_frames(far, stream));
     Box::new(near)
 }
 
@@ -154,7 +154,7 @@ pub(crate) fn request(path: &str, subprotocol: Option<&str>) -> Vec<u8> {
 pub(crate) async fn http_answer(stream: &mut Io) -> String {
     let mut answer = Vec::new();
     while !answer.ends_with(b"\r\n\r\n") {
-        let Ok(byte) = soon("an answer of HTTP", stream.read_u8()).await else { break };
+        let Ok(byte) = wait_for("an answer of HTTP", stream.read_u8()).await else { break };
         answer.push(byte);
     }
     String::from_utf8(answer).unwrap()
@@ -190,7 +190,7 @@ pub(crate) async fn read_frame(stream: &mut (impl AsyncRead + Unpin)) -> Option<
     Some((first, payload))
 }
 
-async fn carry(near: tokio::io::DuplexStream, far: Io) {
+async fn relay_frames(near: tokio::io::DuplexStream, far: Io) {
     let (mut near_read, mut near_write) = tokio::io::split(near);
     let (mut far_read, mut far_write) = tokio::io::split(far);
     let out = async {

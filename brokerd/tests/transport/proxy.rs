@@ -4,7 +4,7 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 
 use crate::mqtt::{Client, Version};
-use crate::node::{Io, Node, client, secure, soon, tls_sets, web_socket};
+use crate::node::{Io, Node, client, connect_tls, tls_settings, wait_for, web_socket};
 
 const V1: &[u8] = b"PROXY TCP4 192.0.2.7 127.0.0.1 49153 1883\r\n";
 const V2: &[u8] = b"\r\n\r\n\0\r\nQUIT\n\x21\x11\0\x0c\xc0\0\x02\x07\x7f\0\0\x01\xc0\x01\x07\x5b";
@@ -12,8 +12,8 @@ const V2: &[u8] = b"\r\n\r\n\0\r\nQUIT\n\x21\x11\0\x0c\xc0\0\x02\x07\x7f\0\0\x01
 async fn node(more: &[&str]) -> Node {
     let mut sets = vec!["listeners.tcp.default.bind=127.0.0.1:0".to_owned(), "mqtt.connect_timeout=1s".into()];
     sets.push("listeners.ws.server.bind=127.0.0.1:0".into());
-    sets.extend(tls_sets("tls", "server"));
-    sets.extend(tls_sets("wss", "server"));
+    sets.extend(tls_settings("tls", "server"));
+    sets.extend(tls_settings("wss", "server"));
     for listener in ["tcp.default", "tls.server", "ws.server", "wss.server"] {
         sets.push(format!("listeners.{listener}.proxy_protocol=true"));
         sets.push(format!("listeners.{listener}.allow_anonymous=true"));
@@ -36,7 +36,7 @@ async fn proxy_header_comes_first_on_every_listener() {
         for kind in ["tcp:default", "tls:server", "ws:server", "wss:server"] {
             let mut io = dial(&node, kind, header).await;
             if kind == "tls:server" || kind == "wss:server" {
-                io = secure(io, &config).await.unwrap();
+                io = connect_tls(io, &config).await.unwrap();
             }
             if kind == "ws:server" || kind == "wss:server" {
                 io = web_socket(io).await;
@@ -46,13 +46,13 @@ async fn proxy_header_comes_first_on_every_listener() {
     }
     // Sends the header in one segment with CONNECT, then byte by byte.
     let mut io = dial(&node, "tcp:default", &[V2, &Version::V311.connect("joined")].concat()).await;
-    assert_eq!(soon("a CONNACK", io.read_u8()).await.unwrap(), 0x20);
+    assert_eq!(wait_for("a CONNACK", io.read_u8()).await.unwrap(), 0x20);
     let mut io = dial(&node, "tcp:default", b"").await;
     for byte in [V2, &Version::V311.connect("slow")].concat() {
         io.write_all(&[byte]).await.unwrap();
         tokio::task::yield_now().await;
     }
-    assert_eq!(soon("a CONNACK", io.read_u8()).await.unwrap(), 0x20);
+    assert_eq!(wait_for("a CONNACK", io.read_u8()).await.unwrap(), 0x20);
     assert_eq!(node.metric("listener.proxy.refused"), 0);
 }
 
@@ -68,11 +68,11 @@ async fn bad_proxy_headers_are_closed_and_counted() {
     ];
     for bytes in wrong {
         let mut io = dial(&node, "tcp:default", bytes).await;
-        assert_eq!(soon("an end", io.read(&mut [0; 8])).await.unwrap_or(0), 0, "{}", bytes.escape_ascii());
+        assert_eq!(wait_for("an end", io.read(&mut [0; 8])).await.unwrap_or(0), 0, "{}", bytes.escape_ascii());
     }
     node.until_metric("listener.proxy.refused", 4).await;
     let mut io = dial(&node, "tcp:default", b"PROXY TC").await;
-    assert_eq!(soon("an end in time", io.read(&mut [0; 8])).await.unwrap_or(0), 0);
+    assert_eq!(wait_for("an end in time", io.read(&mut [0; 8])).await.unwrap_or(0), 0);
 }
 
 #[tokio::test]
@@ -88,9 +88,9 @@ async fn proxy_health_checks_are_not_counted() {
 }
 
 #[tokio::test]
-async fn a_source_that_is_not_trusted_may_not_speak_for_others() {
+async fn untrusted_proxy_source_is_refused() {
     let node = node(&["listeners.tcp.default.proxy_protocol_from=10.0.0.0/8"]).await;
     let mut io = dial(&node, "tcp:default", V1).await;
-    assert_eq!(soon("an end", io.read(&mut [0; 8])).await.unwrap_or(0), 0);
+    assert_eq!(wait_for("an end", io.read(&mut [0; 8])).await.unwrap_or(0), 0);
     node.until_metric("listener.proxy.refused", 1).await;
 }

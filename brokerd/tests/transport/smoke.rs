@@ -4,16 +4,16 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 
 use crate::mqtt::{Client, Version};
-use crate::node::{Io, Node, client, issue, request, secure, soon, tls_sets, unix, web_socket};
+use crate::node::{Io, Node, client, connect_tls, issue_cert, request, tls_settings, unix, wait_for, web_socket};
 use crate::tls::with_certificate;
 
-const ALL: [&rustls::SupportedProtocolVersion; 2] = [&rustls::version::TLS12, &rustls::version::TLS13];
+const TLS_VERSIONS: [&rustls::SupportedProtocolVersion; 2] = [&rustls::version::TLS12, &rustls::version::TLS13];
 
 /// A node with a listener of every kind.
 async fn node(more: &[&str]) -> Node {
     let mut sets = vec!["listeners.tcp.default.bind=127.0.0.1:0".to_owned()];
-    sets.extend(tls_sets("tls", "server"));
-    sets.extend(tls_sets("wss", "server"));
+    sets.extend(tls_settings("tls", "server"));
+    sets.extend(tls_settings("wss", "server"));
     sets.push("listeners.ws.default.bind=127.0.0.1:0".into());
     sets.push("listeners.unix.default.socket=DIR/mqtt.sock".into());
     sets.extend(more.iter().map(ToString::to_string));
@@ -26,13 +26,13 @@ async fn open(node: &Node, kind: &str, tls: &'static rustls::SupportedProtocolVe
     match kind {
         "tcp" => tcp("tcp:default").await,
         "unix" => unix(&node.directory.path().join("mqtt.sock")).await,
-        "tls" => secure(tcp("tls:server").await, &config).await.unwrap(),
+        "tls" => connect_tls(tcp("tls:server").await, &config).await.unwrap(),
         "ws" => web_socket(tcp("ws:default").await).await,
-        _ => web_socket(secure(tcp("wss:server").await, &config).await.unwrap()).await,
+        _ => web_socket(connect_tls(tcp("wss:server").await, &config).await.unwrap()).await,
     }
 }
 
-async fn converse(io: Io, version: Version, name: &str) {
+async fn exchange_messages(io: Io, version: Version, name: &str) {
     let mut client = Client::connect(io, version, name).await;
     client.subscribe(&format!("{name}/#"), 2).await;
     for qos in 0..3 {
@@ -58,12 +58,12 @@ async fn every_transport_carries_both_versions() {
     let node = node(&[]).await;
     for version in [Version::V311, Version::V5] {
         for kind in ["tcp", "unix", "tls", "ws", "wss"] {
-            for tls in if kind.ends_with('s') && kind != "ws" { &ALL[..] } else { &ALL[1..] } {
+            for tls in if kind.ends_with('s') && kind != "ws" { &TLS_VERSIONS[..] } else { &TLS_VERSIONS[1..] } {
                 // The three workers accept in turn, and one of them owns the client id. So at least two of three
                 // connections move to another worker.
                 for _ in 0..3 {
                     let name = format!("{kind}-{version:?}-{:?}", tls.version);
-                    converse(open(&node, kind, tls).await, version, &name).await;
+                    exchange_messages(open(&node, kind, tls).await, version, &name).await;
                 }
             }
         }
@@ -72,7 +72,7 @@ async fn every_transport_carries_both_versions() {
 }
 
 #[tokio::test]
-async fn no_transport_is_a_way_around_authentication() {
+async fn every_transport_requires_authentication() {
     let users = tempfile::NamedTempFile::new().unwrap(); // no users
     let node = node(&[&format!("auth.password_file={}", users.path().display())]).await;
     for kind in ["tcp", "unix", "tls", "ws", "wss"] {
@@ -90,22 +90,22 @@ async fn no_transport_is_a_way_around_authentication() {
 async fn wss_requires_client_certificate() {
     let directory = tempfile::tempdir().unwrap();
     for name in ["server", "known", "stranger"] {
-        issue(directory.path(), name);
+        issue_cert(directory.path(), name);
     }
-    let mut sets = tls_sets("wss", "server");
+    let mut sets = tls_settings("wss", "server");
     sets.push("listeners.wss.server.client_ca=DIR/known.pem".into());
     let sets: Vec<_> = sets.iter().map(String::as_str).collect();
     let broker = Node::try_start(directory.path(), &sets).await.unwrap();
     let node = Node { directory, broker };
-    let known = with_certificate(&node, "known", &ALL);
+    let known = with_certificate(&node, "known", &TLS_VERSIONS);
     let io = node.try_tls("wss:server", &known).await.unwrap();
     Client::connect(web_socket(io).await, Version::V5, "known").await.ping().await;
     let path = node.directory.path();
-    for refused in [with_certificate(&node, "stranger", &ALL), client(path, "server", &ALL)] {
+    for refused in [with_certificate(&node, "stranger", &TLS_VERSIONS), client(path, "server", &TLS_VERSIONS)] {
         // In TLS 1.3 the client is done before the server has looked at its certificate.
         if let Ok(mut stream) = node.try_tls("wss:server", &refused).await {
             let _ = stream.write_all(&request("/mqtt", Some("mqtt"))).await;
-            let end = soon("an end", stream.read_u8()).await;
+            let end = wait_for("an end", stream.read_u8()).await;
             assert!(end.is_err(), "it was let in: {end:?}");
         }
     }

@@ -8,9 +8,9 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 
 use crate::mqtt::{Client, Version};
-use crate::node::{Node, client, issue, soon, tls_sets, web_socket};
+use crate::node::{Node, client, issue_cert, tls_settings, wait_for, web_socket};
 
-const ALL: [&rustls::SupportedProtocolVersion; 2] = [&rustls::version::TLS12, &rustls::version::TLS13];
+const VERSIONS: [&rustls::SupportedProtocolVersion; 2] = [&rustls::version::TLS12, &rustls::version::TLS13];
 const LISTENER: [&str; 3] = [
     "listeners.tls.default.bind=127.0.0.1:0",
     "listeners.tls.default.certificate=DIR/server.pem",
@@ -20,7 +20,7 @@ const LISTENER: [&str; 3] = [
 #[tokio::test]
 async fn a_session_is_resumed_by_its_ticket() {
     let node = Node::start(&LISTENER).await;
-    for (at, version) in ALL.into_iter().enumerate() {
+    for (at, version) in VERSIONS.into_iter().enumerate() {
         let config = client(node.directory.path(), "server", &[version]);
         for round in 0..3 {
             let id = format!("r{at}{round}");
@@ -34,18 +34,18 @@ async fn a_session_is_resumed_by_its_ticket() {
 async fn certificate_reload_keeps_connections() {
     let node = Node::start(&LISTENER).await;
     let path = node.directory.path();
-    let old = client(path, "server", &ALL);
+    let old = client(path, "server", &VERSIONS);
     let mut stays = Client::connect(node.tls(&old).await, Version::V5, "stays").await;
     std::fs::copy(path.join("server.pem"), path.join("old.pem")).unwrap();
-    issue(path, "server");
-    let old = client(path, "old", &ALL); // without its tickets
+    issue_cert(path, "server");
+    let old = client(path, "old", &VERSIONS); // without its tickets
     Client::connect(node.tls(&old).await, Version::V5, "resumes").await.ping().await;
     let listed = node.broker.listeners().reload_certificates().await.unwrap();
     assert_eq!(listed.len(), 1);
     assert!(listed[0].expires > 1_700_000_000, "{listed:?}");
-    let new = client(path, "server", &ALL);
+    let new = client(path, "server", &VERSIONS);
     Client::connect(node.tls(&new).await, Version::V5, "new").await.ping().await;
-    let fresh = client(path, "old", &ALL);
+    let fresh = client(path, "old", &VERSIONS);
     let Err(refused) = node.try_tls("tls:default", &fresh).await else { panic!("the old certificate is served") };
     assert!(refused.to_string().contains("certificate"), "{refused}");
     stays.ping().await;
@@ -54,31 +54,31 @@ async fn certificate_reload_keeps_connections() {
 }
 
 #[tokio::test]
-async fn a_wrong_file_blocks_no_other_listener() {
+async fn invalid_file_blocks_no_other_listener() {
     let mut sets = LISTENER.to_vec();
     let second = LISTENER.map(|set| set.replace("tls.default", "tls.zwei").replace("server", "second"));
     sets.extend(second.iter().map(String::as_str));
     let directory = tempfile::tempdir().unwrap();
-    issue(directory.path(), "server");
-    issue(directory.path(), "second");
+    issue_cert(directory.path(), "server");
+    issue_cert(directory.path(), "second");
     let broker = Node::try_start(directory.path(), &sets).await.unwrap();
     let node = Node { directory, broker };
     let path = node.directory.path();
     std::fs::copy(path.join("second.pem"), path.join("old.pem")).unwrap();
-    issue(path, "server");
+    issue_cert(path, "server");
     std::fs::write(path.join("second.key"), "no key").unwrap();
     let why = node.broker.listeners().reload_certificates().await.unwrap_err();
     assert!(why.contains("`listeners.tls.zwei.key`") && why.contains("second.key"), "{why}");
-    node.tls(&client(path, "server", &ALL)).await;
-    issue(path, "second");
+    node.tls(&client(path, "server", &VERSIONS)).await;
+    issue_cert(path, "second");
     std::fs::copy(path.join("server.key"), path.join("second.key")).unwrap();
     let why = node.broker.listeners().reload_certificates().await.unwrap_err();
     assert!(why.contains("`listeners.tls.zwei.key`"), "a key of another certificate: {why}");
-    assert!(node.try_tls("tls:zwei", &client(path, "old", &ALL)).await.is_ok());
+    assert!(node.try_tls("tls:zwei", &client(path, "old", &VERSIONS)).await.is_ok());
 }
 
 #[tokio::test]
-async fn a_start_names_the_key_of_a_file_that_is_missing() {
+async fn missing_file_error_names_its_key() {
     let directory = tempfile::tempdir().unwrap();
     let Err(error) = Node::try_start(directory.path(), &LISTENER).await else { panic!("it started") };
     let told = error.to_string();
@@ -86,9 +86,9 @@ async fn a_start_names_the_key_of_a_file_that_is_missing() {
 }
 
 #[tokio::test]
-async fn a_file_of_tls_that_is_none_is_refused_and_not_read() {
+async fn non_regular_tls_file_is_refused() {
     let directory = tempfile::tempdir().unwrap();
-    issue(directory.path(), "server");
+    issue_cert(directory.path(), "server");
     for key in ["certificate", "key", "client_ca"] {
         // Reading a pipe would block forever.
         let other = format!("listeners.tls.default.{key}=/dev/null");
@@ -117,21 +117,25 @@ pub(crate) fn with_certificate(
 }
 
 #[tokio::test]
-async fn a_client_without_a_certificate_of_the_authority_is_refused() {
+async fn client_without_trusted_certificate_is_refused() {
     let directory = tempfile::tempdir().unwrap();
     for name in ["server", "known", "stranger"] {
-        issue(directory.path(), name);
+        issue_cert(directory.path(), name);
     }
     let mut sets = LISTENER.to_vec();
     sets.push("listeners.tls.default.client_ca=DIR/known.pem");
     let broker = Node::try_start(directory.path(), &sets).await.unwrap();
     let node = Node { directory, broker };
-    Client::connect(node.tls(&with_certificate(&node, "known", &ALL)).await, Version::V5, "known").await.ping().await;
-    for refused in [with_certificate(&node, "stranger", &ALL), client(node.directory.path(), "server", &ALL)] {
+    Client::connect(node.tls(&with_certificate(&node, "known", &VERSIONS)).await, Version::V5, "known")
+        .await
+        .ping()
+        .await;
+    for refused in [with_certificate(&node, "stranger", &VERSIONS), client(node.directory.path(), "server", &VERSIONS)]
+    {
         // In TLS 1.3 the client is done before the server has looked at its certificate.
         if let Ok(mut stream) = node.try_tls("tls:default", &refused).await {
             let _ = stream.write_all(&Version::V5.connect("nobody")).await;
-            let end = soon("an end", stream.read_u8()).await;
+            let end = wait_for("an end", stream.read_u8()).await;
             assert!(end.is_err(), "it was let in: {end:?}");
         }
     }
@@ -139,11 +143,11 @@ async fn a_client_without_a_certificate_of_the_authority_is_refused() {
 }
 
 #[tokio::test]
-async fn tickets_of_other_trust_are_worthless() {
+async fn old_ticket_cannot_bypass_client_ca() {
     let node = Node::start(&LISTENER).await;
     let path = node.directory.path().to_owned();
-    issue(&path, "known");
-    let config = client(&path, "server", &ALL);
+    issue_cert(&path, "known");
+    let config = client(&path, "server", &VERSIONS);
     Client::connect(node.tls(&config).await, Version::V5, "before").await.ping().await;
     node.broker.stop().await;
     let mut sets = LISTENER.to_vec();
@@ -152,7 +156,7 @@ async fn tickets_of_other_trust_are_worthless() {
     let node = Node { directory: node.directory, broker };
     if let Ok(mut stream) = node.try_tls("tls:default", &config).await {
         let _ = stream.write_all(&Version::V5.connect("nobody")).await;
-        assert!(soon("an end", stream.read_u8()).await.is_err(), "a ticket opened the door");
+        assert!(wait_for("an end", stream.read_u8()).await.is_err(), "a ticket opened the door");
     }
 }
 
@@ -167,19 +171,19 @@ async fn unfinished_handshakes_are_closed() {
         idle.push(TcpStream::connect(address).await.unwrap());
     }
     for mut stream in idle {
-        assert_eq!(soon("the end of a silent client", stream.read(&mut [0; 8])).await.unwrap_or(0), 0);
+        assert_eq!(wait_for("the end of a silent client", stream.read(&mut [0; 8])).await.unwrap_or(0), 0);
     }
-    let config = client(node.directory.path(), "server", &ALL);
+    let config = client(node.directory.path(), "server", &VERSIONS);
     Client::connect(node.tls(&config).await, Version::V311, "real").await.ping().await;
 }
 
 #[tokio::test]
-async fn who_begins_a_handshake_and_says_no_more_holds_nobody_up() {
+async fn stalled_handshakes_block_no_other_client() {
     let mut sets = LISTENER.to_vec();
     sets.extend(["mqtt.connect_timeout=1h", "listeners.tls.default.max_handshakes=2"]);
     let node = Node::start(&sets).await;
-    let config = client(node.directory.path(), "server", &ALL);
-    let whole = hello(&config, &[255]);
+    let config = client(node.directory.path(), "server", &VERSIONS);
+    let whole = client_hello(&config, &[255]);
     let mut silent = Vec::new();
     for said in [&whole[..1], &whole[..whole.len() - 1], &whole] {
         for _ in 0..5 {
@@ -189,9 +193,9 @@ async fn who_begins_a_handshake_and_says_no_more_holds_nobody_up() {
         }
     }
     for stream in &mut silent[10..] {
-        assert_eq!(soon("an answer to a whole ClientHello", stream.read_u8()).await.unwrap(), 22);
+        assert_eq!(wait_for("an answer to a whole ClientHello", stream.read_u8()).await.unwrap(), 22);
     }
-    Client::connect(soon("a handshake", node.tls(&config)).await, Version::V311, "real").await.ping().await;
+    Client::connect(wait_for("a handshake", node.tls(&config)).await, Version::V311, "real").await.ping().await;
 }
 
 #[tokio::test]
@@ -200,13 +204,13 @@ async fn plain_mqtt_on_a_tls_listener_is_answered_by_an_alert() {
     let mut stream = TcpStream::connect(node.address("tls:default")).await.unwrap();
     stream.write_all(&Version::V311.connect("plain")).await.unwrap();
     let mut answer = Vec::new();
-    let _ = soon("an end", stream.read_to_end(&mut answer)).await;
+    let _ = wait_for("an end", stream.read_to_end(&mut answer)).await;
     assert_eq!(answer.first(), Some(&21), "an alert of TLS: {answer:?}");
     node.until_metric("listener.tls.failed", 1).await;
 }
 
 /// The ClientHello of rustls, in records of the given sizes.
-fn hello(config: &Arc<ClientConfig>, sizes: &[usize]) -> Vec<u8> {
+fn client_hello(config: &Arc<ClientConfig>, sizes: &[usize]) -> Vec<u8> {
     let name = rustls::pki_types::ServerName::try_from("localhost").unwrap();
     let mut connection = rustls::ClientConnection::new(config.clone(), name).unwrap();
     let mut whole = Vec::new();
@@ -224,28 +228,28 @@ fn hello(config: &Arc<ClientConfig>, sizes: &[usize]) -> Vec<u8> {
 #[tokio::test]
 async fn fragmented_handshake_is_understood() {
     let node = Node::start(&LISTENER).await;
-    let config = client(node.directory.path(), "server", &ALL);
+    let config = client(node.directory.path(), "server", &VERSIONS);
     for sizes in [&[1][..], &[3, 100], &[255], &[4, 1]] {
         for segment in [1, 7, 1000] {
             let mut stream = TcpStream::connect(node.address("tls:default")).await.unwrap();
             stream.set_nodelay(true).unwrap();
-            for part in hello(&config, sizes).chunks(segment) {
+            for part in client_hello(&config, sizes).chunks(segment) {
                 stream.write_all(part).await.unwrap();
             }
-            let first = soon("an answer", stream.read_u8()).await.unwrap();
+            let first = wait_for("an answer", stream.read_u8()).await.unwrap();
             assert_eq!(first, 22, "records of {sizes:?} in segments of {segment}");
         }
     }
 }
 
 #[tokio::test]
-async fn broken_handshakes_end_their_own_connection_alone() {
+async fn broken_handshake_closes_only_its_connection() {
     let node = Node::start(&LISTENER).await;
-    let config = client(node.directory.path(), "server", &ALL);
+    let config = client(node.directory.path(), "server", &VERSIONS);
     let mut stays = Client::connect(node.tls(&config).await, Version::V5, "stays").await;
     let mut random = 1_u64;
     for round in 0..400 {
-        let mut bytes = hello(&config, &[if round % 2 == 0 { 255 } else { 31 }]);
+        let mut bytes = client_hello(&config, &[if round % 2 == 0 { 255 } else { 31 }]);
         for _ in 0..1 + round % 4 {
             random = random.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1);
             let at = (random >> 33) as usize % bytes.len();
@@ -255,7 +259,7 @@ async fn broken_handshakes_end_their_own_connection_alone() {
         let _ = stream.write_all(&bytes).await;
         let _ = stream.shutdown().await;
         let mut answer = Vec::new();
-        let _ = soon("an end", stream.read_to_end(&mut answer)).await;
+        let _ = wait_for("an end", stream.read_to_end(&mut answer)).await;
     }
     stays.ping().await;
     // A handshake that panicked would not be counted.
@@ -285,10 +289,10 @@ async fn corrupt(near: tokio::io::DuplexStream, far: TcpStream, at: usize) {
 }
 
 #[tokio::test]
-async fn a_byte_that_changes_anywhere_ends_its_own_connection_alone() {
+async fn corrupt_byte_closes_only_its_connection() {
     let directory = tempfile::tempdir().unwrap();
     for name in ["server", "known"] {
-        issue(directory.path(), name);
+        issue_cert(directory.path(), name);
     }
     let mut sets = LISTENER.to_vec();
     // A client's certificate makes its flight three messages long.
@@ -297,7 +301,7 @@ async fn a_byte_that_changes_anywhere_ends_its_own_connection_alone() {
     let node = Node { directory, broker };
     let listener = node.broker.listeners().iter().next().unwrap().clone();
     let mut tried = 0;
-    for version in ALL {
+    for version in VERSIONS {
         let mut config = (*with_certificate(&node, "known", &[version])).clone();
         config.resumption = rustls::client::Resumption::disabled();
         let config = Arc::new(config);
@@ -306,7 +310,7 @@ async fn a_byte_that_changes_anywhere_ends_its_own_connection_alone() {
             let (near, far) = tokio::io::duplex(64 * 1024);
             let relay = tokio::spawn(corrupt(far, stream, at));
             let connecting = async {
-                let mut io = crate::node::secure(Box::new(near), &config).await?;
+                let mut io = crate::node::connect_tls(Box::new(near), &config).await?;
                 io.write_all(&Version::V311.connect("changed")).await?;
                 io.write_all(&Version::V311.publish("t", 0, &[1; 500])).await?;
                 io.write_all(&[0xe0, 0]).await?;
@@ -318,7 +322,7 @@ async fn a_byte_that_changes_anywhere_ends_its_own_connection_alone() {
             tried += 1;
         }
     }
-    soon("no connection", async {
+    wait_for("no connection", async {
         while listener.connections() > 0 {
             tokio::time::sleep(std::time::Duration::from_millis(2)).await;
         }
@@ -330,20 +334,24 @@ async fn a_byte_that_changes_anywhere_ends_its_own_connection_alone() {
 }
 
 /// A connected TLS client whose TCP stream a test can write to directly.
-async fn breakable(node: &Node, config: &Arc<ClientConfig>, id: &str) -> tokio_rustls::client::TlsStream<TcpStream> {
+async fn raw_tls_client(
+    node: &Node,
+    config: &Arc<ClientConfig>,
+    id: &str,
+) -> tokio_rustls::client::TlsStream<TcpStream> {
     let stream = TcpStream::connect(node.address("tls:default")).await.unwrap();
     let name = rustls::pki_types::ServerName::try_from("localhost").unwrap();
     let mut stream = tokio_rustls::TlsConnector::from(config.clone()).connect(name, stream).await.unwrap();
     stream.write_all(&Version::V311.connect(id)).await.unwrap();
-    assert_eq!(soon("a CONNACK", stream.read_u32()).await.unwrap(), 0x2002_0000);
+    assert_eq!(wait_for("a CONNACK", stream.read_u32()).await.unwrap(), 0x2002_0000);
     stream
 }
 
 #[tokio::test]
-async fn broken_records_end_their_own_connection_alone() {
+async fn broken_record_closes_only_its_connection() {
     let node = Node::start(&LISTENER).await;
     let listener = node.broker.listeners().iter().next().unwrap().clone();
-    for version in ALL {
+    for version in VERSIONS {
         let config = client(node.directory.path(), "server", &[version]);
         let mut stays = Client::connect(node.tls(&config).await, Version::V5, "stays").await;
         for garbage in [
@@ -359,14 +367,14 @@ async fn broken_records_end_their_own_connection_alone() {
             &[99, 9, 9, 0, 1, 9],
             &[23, 3, 3, 0, 1], // cut off
         ] {
-            let mut stream = breakable(&node, &config, "broken").await;
+            let mut stream = raw_tls_client(&node, &config, "broken").await;
             let tcp = stream.get_mut().0;
             tcp.write_all(garbage).await.unwrap();
             tcp.shutdown().await.unwrap();
-            let _ = soon("an end", tcp.read_to_end(&mut Vec::new())).await;
+            let _ = wait_for("an end", tcp.read_to_end(&mut Vec::new())).await;
             drop(stream);
             // A connection whose task panicked would stay.
-            soon("one connection less", async {
+            wait_for("one connection less", async {
                 while listener.connections() > 1 {
                     tokio::time::sleep(std::time::Duration::from_millis(2)).await;
                 }
@@ -375,7 +383,7 @@ async fn broken_records_end_their_own_connection_alone() {
             stays.ping().await;
         }
         drop(stays);
-        soon("no connection", async {
+        wait_for("no connection", async {
             while listener.connections() > 0 {
                 tokio::time::sleep(std::time::Duration::from_millis(2)).await;
             }
@@ -385,21 +393,21 @@ async fn broken_records_end_their_own_connection_alone() {
 }
 
 #[tokio::test]
-async fn keys_are_renewed_on_a_connection_in_use() {
+async fn key_update_keeps_connection() {
     let node = Node::start(&LISTENER).await;
     let config = client(node.directory.path(), "server", &[&rustls::version::TLS13]);
-    let mut stream = breakable(&node, &config, "renews").await;
+    let mut stream = raw_tls_client(&node, &config, "renews").await;
     for _ in 0..20 {
         stream.get_mut().1.refresh_traffic_keys().unwrap();
         stream.write_all(&[0xc0, 0]).await.unwrap();
-        assert_eq!(soon("a PINGRESP", stream.read_u16()).await.unwrap(), 0xd000);
+        assert_eq!(wait_for("a PINGRESP", stream.read_u16()).await.unwrap(), 0xd000);
     }
 }
 
 #[tokio::test]
 async fn a_slow_reader_gets_everything_and_in_order() {
     let node = Node::start(&LISTENER).await;
-    let config = client(node.directory.path(), "server", &ALL);
+    let config = client(node.directory.path(), "server", &VERSIONS);
     let mut slow = Client::connect(node.tls(&config).await, Version::V311, "slow").await;
     slow.subscribe("flood", 1).await;
     let mut fast = Client::connect(node.tls(&config).await, Version::V311, "fast").await;
@@ -419,10 +427,10 @@ async fn a_slow_reader_gets_everything_and_in_order() {
 #[tokio::test]
 async fn clients_may_offer_mqtt_among_other_protocols() {
     let mut sets: Vec<String> = LISTENER.map(str::to_owned).into();
-    sets.extend(tls_sets("wss", "server"));
+    sets.extend(tls_settings("wss", "server"));
     let node = Node::start(&sets.iter().map(String::as_str).collect::<Vec<_>>()).await;
     for offer in [&["mqtt"][..], &["x-amzn-mqtt-ca", "mqtt"], &["mqtt", "http/1.1"], &["h2", "http/1.1"]] {
-        let mut config = (*client(node.directory.path(), "server", &ALL)).clone();
+        let mut config = (*client(node.directory.path(), "server", &VERSIONS)).clone();
         config.alpn_protocols = offer.iter().map(|name| name.as_bytes().to_vec()).collect();
         let config = Arc::new(config);
         Client::connect(node.tls(&config).await, Version::V5, "plain").await.ping().await;

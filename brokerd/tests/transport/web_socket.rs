@@ -4,7 +4,7 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 
 use crate::mqtt::Version;
-use crate::node::{Io, Node, frame, http_answer, read_frame, request, soon};
+use crate::node::{Io, Node, frame, http_answer, read_frame, request, wait_for};
 
 async fn node() -> Node {
     Node::start(&["listeners.ws.default.bind=127.0.0.1:0", "mqtt.connect_timeout=2s"]).await
@@ -29,11 +29,11 @@ async fn connected(node: &Node, id: &str) -> Io {
 }
 
 async fn next(stream: &mut Io) -> Option<(u8, Vec<u8>)> {
-    soon("a frame", read_frame(stream)).await
+    wait_for("a frame", read_frame(stream)).await
 }
 
 #[tokio::test]
-async fn requests_that_are_no_upgrade_to_mqtt_are_refused_by_status() {
+async fn invalid_upgrade_gets_http_error() {
     let node = node().await;
     for (request, status) in [
         (request("/other", Some("mqtt")), "404"),
@@ -46,7 +46,7 @@ async fn requests_that_are_no_upgrade_to_mqtt_are_refused_by_status() {
         stream.write_all(&request).await.unwrap();
         let answer = http_answer(&mut stream).await;
         assert_eq!(answer.get(9..12), Some(status), "{answer}");
-        assert_eq!(soon("an end", stream.read(&mut [0; 8])).await.unwrap_or(0), 0);
+        assert_eq!(wait_for("an end", stream.read(&mut [0; 8])).await.unwrap_or(0), 0);
     }
     node.until_metric("listener.websocket.refused", 5).await;
     let mut old = dial(&node).await;
@@ -55,7 +55,7 @@ async fn requests_that_are_no_upgrade_to_mqtt_are_refused_by_status() {
 }
 
 #[tokio::test]
-async fn clients_of_other_brokers_use_the_root() {
+async fn root_path_is_accepted() {
     let mut stream = dial(&node().await).await;
     stream.write_all(&request("/", Some("mqtt"))).await.unwrap();
     assert!(http_answer(&mut stream).await.starts_with("HTTP/1.1 101 "));
@@ -85,7 +85,7 @@ async fn packets_may_span_frames() {
 }
 
 #[tokio::test]
-async fn frames_behind_the_request_are_not_lost() {
+async fn frames_sent_with_upgrade_are_kept() {
     let node = node().await;
     let mut stream = dial(&node).await;
     let hasty = [request("/mqtt", Some("mqtt")), frame(0x82, &Version::V311.connect("hasty"))].concat();
@@ -95,7 +95,7 @@ async fn frames_behind_the_request_are_not_lost() {
 }
 
 #[tokio::test]
-async fn what_breaks_the_framing_is_told_why_and_closed() {
+async fn framing_error_closes_with_code() {
     let node = node().await;
     for (at, (bytes, code)) in [
         (frame(0x81, b"text"), 1003_u16),
@@ -118,7 +118,7 @@ async fn what_breaks_the_framing_is_told_why_and_closed() {
 }
 
 #[tokio::test]
-async fn a_close_is_answered_and_a_disconnect_is_followed_by_one() {
+async fn close_frame_follows_close_and_disconnect() {
     let node = node().await;
     let mut stream = connected(&node, "closes").await;
     stream.write_all(&frame(0x88, &1001_u16.to_be_bytes())).await.unwrap();
@@ -131,11 +131,11 @@ async fn a_close_is_answered_and_a_disconnect_is_followed_by_one() {
 }
 
 #[tokio::test]
-async fn a_request_that_never_ends_is_closed_in_time() {
+async fn incomplete_request_times_out() {
     let node = Node::start(&["listeners.ws.default.bind=127.0.0.1:0", "mqtt.connect_timeout=200ms"]).await;
     let mut stream = dial(&node).await;
     stream.write_all(b"GET /mqtt HTTP/1.1\r\n").await.unwrap();
-    assert_eq!(soon("an end", stream.read(&mut [0; 8])).await.unwrap_or(0), 0);
+    assert_eq!(wait_for("an end", stream.read(&mut [0; 8])).await.unwrap_or(0), 0);
 }
 
 #[tokio::test]
@@ -143,7 +143,7 @@ async fn empty_frames_count_towards_the_rate() {
     let node = Node::start(&["listeners.ws.default.bind=127.0.0.1:0", "listeners.ws.default.bytes_rate=1KB"]).await;
     let mut stream = connected(&node, "empty").await;
     stream.write_all(&frame(0x82, &[]).repeat(500)).await.unwrap();
-    soon("a pause", async {
+    wait_for("a pause", async {
         while node.metric("client.over_rate") == 0 {
             tokio::time::sleep(std::time::Duration::from_millis(2)).await;
         }
@@ -152,7 +152,7 @@ async fn empty_frames_count_towards_the_rate() {
 }
 
 #[tokio::test]
-async fn a_page_from_elsewhere_cannot_use_the_browser_of_this_machine() {
+async fn foreign_origin_needs_allowlist_or_login() {
     let users = tempfile::NamedTempFile::new().unwrap(); // nobody
     let password_file = format!("auth.password_file={}", users.path().display());
     for (set, status) in [

@@ -18,7 +18,7 @@ const fn column<R>(
 }
 
 /// 0 means that the time is unknown.
-const fn known(at: u64) -> Value<'static> {
+const fn optional_time(at: u64) -> Value<'static> {
     if at > 0 { Value::Time(at) } else { Value::Absent("-") }
 }
 
@@ -84,8 +84,8 @@ pub static SESSIONS: List<Client> = List {
         column("clientid", Text, "Client id", |row, _| (&row.client_id).into()),
         column("node", Text, "Node of the client", |_, node| node.into()),
         column("connected", Flag, "Whether the client is connected", |row, _| row.connected.into()),
-        column("created_at", Time, "Start of the session", |row, _| known(row.created_at)),
-        column("disconnected_at", Time, "End of the last connection", |row, _| known(row.disconnected_at)),
+        column("created_at", Time, "Start of the session", |row, _| optional_time(row.created_at)),
+        column("disconnected_at", Time, "End of the last connection", |row, _| optional_time(row.disconnected_at)),
         column("expires_in", Number, "Seconds until it expires if nobody connects", |row, _| match row.expires_in {
             Some(seconds) => Value::Seconds(seconds),
             None if row.session_expiry_interval == u32::MAX => Value::Absent("never"),
@@ -239,7 +239,7 @@ pub static BRIDGES: List<Bridge> = List {
                 state => state.into(),
             }
         }),
-        column("since", Time, "Start of this state", |row, _| known(row.since)),
+        column("since", Time, "Start of this state", |row, _| optional_time(row.since)),
         column("waiting", Number, "Messages that the other side has not acknowledged", |row, _| row.waiting.into()),
         column("sent", Number, "Messages sent to the other side since the start", |row, _| row.sent.into()),
         column("received", Number, "Messages fetched from the other broker since the start", |row, _| {
@@ -329,8 +329,8 @@ pub static BANS: List<BanOfTenant> = List {
 };
 
 fn ban(row: &BanOfTenant) -> &Ban {
-    static NOBODY: Ban = Ban { kind: String::new(), who: String::new(), reason: String::new(), at: 0, until: 0 };
-    row.ban.as_ref().unwrap_or(&NOBODY)
+    static EMPTY: Ban = Ban { kind: String::new(), who: String::new(), reason: String::new(), at: 0, until: 0 };
+    row.ban.as_ref().unwrap_or(&EMPTY)
 }
 
 /// `tls list`

@@ -18,50 +18,50 @@ const OPERATORS: &[(&str, Operator)] = &[
 pub(super) struct Condition<R: 'static> {
     column: &'static Column<R>,
     /// Checks the result of comparing the row's value with `value`.
-    is_wanted: Operator,
-    value: Wanted,
+    operator: Operator,
+    value: Operand,
 }
 
-enum Wanted {
+enum Operand {
     Number(u64),
     /// `*` matches any text.
     Text(String),
 }
 
 impl<R> Condition<R> {
-    pub(super) fn is_of(&self, column: &str) -> bool {
+    pub(super) fn is_for_column(&self, column: &str) -> bool {
         self.column.name == column
     }
 
     pub(super) fn is_equality(&self) -> bool {
-        (self.is_wanted)(Ordering::Equal) && !(self.is_wanted)(Ordering::Less) && !(self.is_wanted)(Ordering::Greater)
+        (self.operator)(Ordering::Equal) && !(self.operator)(Ordering::Less) && !(self.operator)(Ordering::Greater)
     }
 
-    pub(super) fn holds(&self, row: &R, node: &str) -> bool {
+    pub(super) fn matches(&self, row: &R, node: &str) -> bool {
         let found = self.column.read(row, node);
         let compared = match (&self.value, &found) {
-            (Wanted::Text(wanted), Value::Absent(word)) if wanted.is_empty() || fits(word, wanted) => {
+            (Operand::Text(wanted), Value::Absent(word)) if wanted.is_empty() || glob_matches(word, wanted) => {
                 Some(Ordering::Equal)
             }
             (_, Value::Absent(_) | Value::LeftOut) => None,
-            (Wanted::Text(wanted), Value::Renamed { old, .. }) if fits(old, wanted) => Some(Ordering::Equal),
-            (Wanted::Text(wanted), _) if fits(&found.text(), wanted) => Some(Ordering::Equal),
-            (Wanted::Text(wanted), _) => Some(found.text().as_ref().cmp(wanted)),
-            (Wanted::Number(wanted), _) => found.number().map(|number| number.cmp(wanted)),
+            (Operand::Text(wanted), Value::Renamed { old, .. }) if glob_matches(old, wanted) => Some(Ordering::Equal),
+            (Operand::Text(wanted), _) if glob_matches(&found.text(), wanted) => Some(Ordering::Equal),
+            (Operand::Text(wanted), _) => Some(found.text().as_ref().cmp(wanted)),
+            (Operand::Number(wanted), _) => found.number().map(|number| number.cmp(wanted)),
         };
         // A missing value matches only `!=`.
         compared.map_or_else(
             || {
-                !(self.is_wanted)(Ordering::Equal)
-                    && (self.is_wanted)(Ordering::Less)
-                    && (self.is_wanted)(Ordering::Greater)
+                !(self.operator)(Ordering::Equal)
+                    && (self.operator)(Ordering::Less)
+                    && (self.operator)(Ordering::Greater)
             },
-            self.is_wanted,
+            self.operator,
         )
     }
 }
 
-fn fits(text: &str, pattern: &str) -> bool {
+fn glob_matches(text: &str, pattern: &str) -> bool {
     let Some((start, rest)) = pattern.split_once('*') else {
         return text == pattern;
     };
@@ -95,12 +95,12 @@ pub(super) fn read<'a, R>(list: &List<R>, text: &'a str) -> Result<(Condition<R>
             "`{text}` compares nothing: write =, !=, <, <=, > or >= behind `{name}`, as in {name}{example}"
         ));
     };
-    let (value, rest) = value(rest.trim_start())?;
-    Ok((Condition { column, is_wanted, value: wanted(column, value)? }, rest.trim_start()))
+    let (value, rest) = read_value(rest.trim_start())?;
+    Ok((Condition { column, operator: is_wanted, value: parse_operand(column, value)? }, rest.trim_start()))
 }
 
 /// Reads a value in quotes, or up to a space or `&&`.
-fn value(text: &str) -> Result<(&str, &str), String> {
+fn read_value(text: &str) -> Result<(&str, &str), String> {
     if let Some(quote) = text.chars().next().filter(|c| matches!(c, '"' | '\'')) {
         return text[1..].split_once(quote).ok_or_else(|| format!("`{text}` has no second {quote}"));
     }
@@ -108,18 +108,18 @@ fn value(text: &str) -> Result<(&str, &str), String> {
     Ok(text.split_at(text.find("&&").unwrap_or(text.len()).min(blank)))
 }
 
-fn wanted<R>(column: &Column<R>, value: &str) -> Result<Wanted, String> {
+fn parse_operand<R>(column: &Column<R>, value: &str) -> Result<Operand, String> {
     let name = column.name;
     match (column.kind, value.parse()) {
-        (Kind::Number, Ok(number)) => Ok(Wanted::Number(number)),
+        (Kind::Number, Ok(number)) => Ok(Operand::Number(number)),
         // A smaller number is a year.
-        (Kind::Time, Ok(millis)) if millis > 9999 => Ok(Wanted::Number(millis)),
+        (Kind::Time, Ok(millis)) if millis > 9999 => Ok(Operand::Number(millis)),
         (Kind::Number, Err(_)) => Err(format!("`{name}` is a number, and `{value}` is none")),
         (Kind::Flag, _) => match value {
-            "true" => Ok(Wanted::Number(1)),
-            "false" => Ok(Wanted::Number(0)),
+            "true" => Ok(Operand::Number(1)),
+            "false" => Ok(Operand::Number(0)),
             _ => Err(format!("`{name}` is true or false, not `{value}`")),
         },
-        (Kind::Text | Kind::Time, _) => Ok(Wanted::Text(value.to_owned())),
+        (Kind::Text | Kind::Time, _) => Ok(Operand::Text(value.to_owned())),
     }
 }

@@ -32,7 +32,7 @@ impl<R> Filter<R> {
     /// other columns.
     #[must_use]
     pub fn of_column(mut self, name: &str) -> Self {
-        self.0.retain(|condition| condition.is_of(name));
+        self.0.retain(|condition| condition.is_for_column(name));
         self
     }
 
@@ -45,7 +45,7 @@ impl<R> Filter<R> {
     }
 
     pub fn matches(&self, row: &R, node: &str) -> bool {
-        self.0.iter().all(|condition| condition.holds(row, node))
+        self.0.iter().all(|condition| condition.matches(row, node))
     }
 
     pub const fn is_empty(&self) -> bool {

@@ -30,7 +30,7 @@ fn name_filter_needs_no_other_columns() {
 }
 
 #[test]
-fn a_filter_is_read_as_people_write_it() {
+fn filter_syntax_variants_match() {
     let row = client("pump-17 b");
     for wanted in [
         "enqueued_msgs>0",
@@ -69,7 +69,7 @@ fn a_filter_is_read_as_people_write_it() {
 }
 
 #[test]
-fn a_filter_that_cannot_be_read_says_what_to_write() {
+fn invalid_filter_suggests_a_fix() {
     for (filter, told) in [
         ("enqueud_msgs>0", "did you mean `enqueued_msgs`? there are clientid, username"),
         ("queue>0", "no column is called `queue`: did you mean `enqueued_msgs`?"),
@@ -88,7 +88,7 @@ fn a_filter_that_cannot_be_read_says_what_to_write() {
 }
 
 #[test]
-fn what_is_equal_in_a_column_goes_by_node_and_name() {
+fn ties_sort_by_node_and_name() {
     let rows = [("n2", client("a")), ("n1", client("b")), ("n1", Client { enqueued_msgs: 9, ..client("c") })];
     let sorted = |by: &str| {
         let order = Order::parse(&CLIENTS, by).unwrap();

@@ -26,7 +26,7 @@ pub(crate) fn acl(bytes: &[u8]) {
     assert!(rules.count() <= file.lines().count());
     let allows = |action| rules.allows(client, user, IP, action);
     if topic::valid_name(name) {
-        let expected = plainly(file, client, user, name);
+        let expected = reference_allows(file, client, user, name);
         if let Some(expected) = expected {
             assert_eq!(allows(Action::Publish(name)), expected, "{client:?} {user:?} {name:?}");
         }
@@ -41,7 +41,7 @@ pub(crate) fn acl(bytes: &[u8]) {
 }
 
 /// The first matching rule decides. `None` for files with quotes or escapes, which this parser does not support.
-fn plainly(file: &str, client: &str, user: Option<&str>, name: &str) -> Option<bool> {
+fn reference_allows(file: &str, client: &str, user: Option<&str>, name: &str) -> Option<bool> {
     if file.contains(['"', '\\']) {
         return None;
     }
@@ -55,7 +55,7 @@ fn plainly(file: &str, client: &str, user: Option<&str>, name: &str) -> Option<b
             _ => brokerd::config::Network::parse(words.next()?)?.contains(IP),
         };
         let is_about = matches!(words.next()?, "publish" | "all");
-        if concerns && is_about && words.any(|pattern| fits(pattern, client, user, name)) {
+        if concerns && is_about && words.any(|pattern| pattern_matches(pattern, client, user, name)) {
             return Some(allows);
         }
     }
@@ -63,7 +63,7 @@ fn plainly(file: &str, client: &str, user: Option<&str>, name: &str) -> Option<b
 }
 
 /// Whether the topic matches the pattern with its variables replaced. Unsafe values never match.
-fn fits(pattern: &str, client: &str, user: Option<&str>, name: &str) -> bool {
+fn pattern_matches(pattern: &str, client: &str, user: Option<&str>, name: &str) -> bool {
     let mut levels = Vec::new();
     for (at, level) in pattern.split('/').enumerate() {
         let value = match level {

@@ -8,7 +8,7 @@ const SECRET: &str = "sesame-open-sesame-Zq9";
 /// Otherwise, the whole input is the file.
 pub(crate) fn target(bytes: &[u8]) {
     let Ok(text) = std::str::from_utf8(bytes) else { return };
-    if names_a_file(text) {
+    if has_secret_file(text) {
         return;
     }
     let mut sources = Sources { node_name: Some("fuzz".into()), ..Sources::default() };
@@ -41,6 +41,6 @@ pub(crate) fn target(bytes: &[u8]) {
 }
 
 /// Such inputs are skipped, because reading files would make runs depend on the machine.
-fn names_a_file(text: &str) -> bool {
+fn has_secret_file(text: &str) -> bool {
     text.to_lowercase().contains("secret_file")
 }

@@ -24,7 +24,7 @@ pub(crate) fn target(bytes: &[u8]) {
     let mut version = VERSIONS[usize::from(choice) % 4];
     while !stream.is_empty() {
         let framed = frame(stream, version, &LIMITS);
-        check_cuts(stream, version, framed);
+        check_prefixes(stream, version, framed);
         let Ok(Framed::Packet { len }) = framed else { return };
         let (packet, rest) = stream.split_at(len);
         match version {
@@ -45,7 +45,7 @@ pub(crate) fn target(bytes: &[u8]) {
 }
 
 /// A truncated stream must give the same result, or ask for more bytes than it has.
-fn check_cuts(stream: &[u8], version: Option<Version>, whole: Result<Framed, mqtt::codec::Violation>) {
+fn check_prefixes(stream: &[u8], version: Option<Version>, whole: Result<Framed, mqtt::codec::Violation>) {
     for cut in (0..stream.len()).take(300) {
         let part = frame(&stream[..cut], version, &LIMITS);
         match part {
@@ -60,10 +60,10 @@ fn check_cuts(stream: &[u8], version: Option<Version>, whole: Result<Framed, mqt
 }
 
 fn check_connect(connect: &mqtt::packet::Connect<'_>) {
-    walk(connect.properties);
+    check_properties(connect.properties);
     assert!(connect.version == Version::V5 || connect.properties.as_bytes().is_empty());
     if let Some(will) = &connect.will {
-        walk(will.properties);
+        check_properties(will.properties);
         assert!(mqtt::topic::valid_name(will.topic));
         assert!(check_forwardable(&forwardable(will.properties)), "{will:?}");
     }
@@ -76,24 +76,24 @@ fn check_packet(version: Version, bytes: &[u8], packet: &Packet<'_>) {
     match packet {
         Packet::Publish(read) => check_publish(version, read),
         Packet::Ack(read) => {
-            walk(read.properties);
+            check_properties(read.properties);
             let mut out = Vec::new();
             ack(&mut out, Recipient::of(version), read.kind, read.packet_id, read.reason);
             let Ok(Packet::Ack(again)) = decode(version, &out, &LIMITS) else { panic!("{out:02x?}") };
             assert_eq!((again.kind, again.packet_id, again.reason), (read.kind, read.packet_id, read.reason));
         }
         Packet::Subscribe(read) => {
-            walk(read.properties);
+            check_properties(read.properties);
             assert!(read.filters().count() > 0, "no filter [MQTT-3.8.3-2]");
             assert!(read.filters().all(|one| mqtt::topic::valid_filter(one.filter)));
         }
         Packet::Unsubscribe(read) => {
-            walk(read.properties);
+            check_properties(read.properties);
             assert!(read.filters().count() > 0, "no filter [MQTT-3.10.3-2]");
             assert!(read.filters().all(mqtt::topic::valid_filter));
         }
-        Packet::Disconnect(read) => walk(read.properties),
-        Packet::Auth(read) => walk(read.properties),
+        Packet::Disconnect(read) => check_properties(read.properties),
+        Packet::Auth(read) => check_properties(read.properties),
         Packet::PingReq => assert_eq!(bytes.last(), Some(&0)),
         Packet::Connect(_) => panic!("a second CONNECT [MQTT-3.1.0-2]"),
     }
@@ -101,7 +101,7 @@ fn check_packet(version: Version, bytes: &[u8], packet: &Packet<'_>) {
 
 /// Encodes the message for forwarding, decodes it again, and compares both.
 fn check_publish(version: Version, read: &Publish<'_>) {
-    walk(read.properties);
+    check_properties(read.properties);
     assert_eq!(read.packet_id.is_some(), read.qos != Qos::AtMostOnce);
     let passed_on = forwardable(read.properties);
     assert!(check_forwardable(&passed_on), "{read:?}");
@@ -130,7 +130,7 @@ fn check_publish(version: Version, read: &Publish<'_>) {
 }
 
 /// Checks that validated properties can be iterated to their end.
-fn walk(properties: Properties<'_>) {
+fn check_properties(properties: Properties<'_>) {
     let count = properties.iter().count();
     assert!(count <= properties.as_bytes().len());
     assert!(count > 0 || properties.as_bytes().is_empty());

@@ -4,13 +4,13 @@ use brokerd::transport::fuzz;
 use brokerd::transport::proxy::{Header, parse};
 
 /// Maximum size of a PROXY v2 header. The parser never waits for more bytes.
-const MOST_HEADER: usize = 4096;
+const MAX_HEADER: usize = 4096;
 /// Maximum size of an upgrade request. The parser never waits for more bytes.
-const MOST_REQUEST: usize = 8 * 1024;
+const MAX_REQUEST: usize = 8 * 1024;
 /// Maximum size of a message in bytes, small enough to be reached.
-const MOST_MESSAGE: u64 = 2000;
+const MAX_MESSAGE: u64 = 2000;
 /// Maximum size of queued pong and close frames: 512 bytes plus one frame.
-const MOST_CONTROL: usize = 512 + 127 + 4;
+const MAX_CONTROL: usize = 512 + 127 + 4;
 
 /// Checks that bytes after a PROXY header do not change the result, and that no prefix of it parses as complete.
 pub(crate) fn proxy(bytes: &[u8]) {
@@ -18,7 +18,7 @@ pub(crate) fn proxy(bytes: &[u8]) {
     match parsed {
         Ok(Some((length, header))) => {
             assert!((1..=bytes.len()).contains(&length));
-            assert!(length <= MOST_HEADER);
+            assert!(length <= MAX_HEADER);
             assert_eq!(parse(&bytes[..length]), parsed, "what is behind the header changes it");
             for cut in 0..length {
                 assert_eq!(parse(&bytes[..cut]), Ok(None), "cut at {cut} of {length}");
@@ -29,7 +29,7 @@ pub(crate) fn proxy(bytes: &[u8]) {
         }
         Ok(None) => {
             let mut longer = bytes.to_vec();
-            longer.resize(MOST_HEADER.max(bytes.len()), b'x');
+            longer.resize(MAX_HEADER.max(bytes.len()), b'x');
             assert_ne!(parse(&longer), Ok(None), "waited for without end");
         }
         Err(_) => {
@@ -43,7 +43,7 @@ pub(crate) fn proxy(bytes: &[u8]) {
 pub(crate) fn upgrade(bytes: &[u8]) {
     match fuzz::upgrade(bytes, "/mqtt") {
         None => {
-            assert!(bytes.len() < MOST_REQUEST, "waited for without end");
+            assert!(bytes.len() < MAX_REQUEST, "waited for without end");
         }
         Some((answer, accepted)) => {
             let answer = std::str::from_utf8(&answer).unwrap();
@@ -58,14 +58,14 @@ pub(crate) fn upgrade(bytes: &[u8]) {
 /// The first byte seeds how the input is split into chunks. The output must not depend on that split.
 pub(crate) fn web_socket(bytes: &[u8]) {
     let Some((&seed, frames)) = bytes.split_first() else { return };
-    let whole = fuzz::web_socket(frames, std::iter::repeat(usize::MAX), MOST_MESSAGE);
+    let whole = fuzz::web_socket(frames, std::iter::repeat(usize::MAX), MAX_MESSAGE);
     let cuts = (0..).map(|at: usize| 1 + (usize::from(seed).wrapping_mul(at + 1) >> 3) % 23);
-    let pieces = fuzz::web_socket(frames, cuts, MOST_MESSAGE);
+    let pieces = fuzz::web_socket(frames, cuts, MAX_MESSAGE);
     assert_eq!((pieces.broken, pieces.has_ended), (whole.broken, whole.has_ended));
     assert_eq!(pieces.control, whole.control);
     if whole.broken.is_none() {
         assert_eq!(pieces.stream, whole.stream, "what MQTT sees depends on the cuts");
     }
     assert!(whole.stream.len() < frames.len().max(1), "more comes out than went in");
-    assert!(whole.control.len() <= MOST_CONTROL, "{} bytes of control frames wait", whole.control.len());
+    assert!(whole.control.len() <= MAX_CONTROL, "{} bytes of control frames wait", whole.control.len());
 }

@@ -10,7 +10,7 @@ use mqtt::session::{
 };
 use mqtt::{Message, Qos, ReasonCode, Time, Version};
 
-const DECODE: Limits = Limits {
+const CODEC_LIMITS: Limits = Limits {
     max_packet_size: 10_000,
     max_topic_len: 200,
     max_filter_len: 200,
@@ -18,15 +18,15 @@ const DECODE: Limits = Limits {
     max_user_properties: 100,
 };
 /// The limits are small, so that inputs reach them.
-const DEPTH: usize = 5;
+const QUEUE_DEPTH: usize = 5;
 const QUEUE_BYTES: usize = 3_000;
-const WINDOW: u16 = 3;
+const MAX_INFLIGHT: u16 = 3;
 const RECEIVE_MAXIMUM: u16 = 4;
 
-fn server() -> ServerLimits {
+fn server_limits() -> ServerLimits {
     ServerLimits {
         receive_maximum: RECEIVE_MAXIMUM,
-        max_inflight: WINDOW,
+        max_inflight: MAX_INFLIGHT,
         max_packet_size: 10_000,
         topic_alias_maximum: 2,
         topic_alias_out: 2,
@@ -39,9 +39,9 @@ fn server() -> ServerLimits {
     }
 }
 
-fn limits() -> SessionLimits {
+fn session_limits() -> SessionLimits {
     let queue = QueueLimits {
-        depth: DEPTH,
+        depth: QUEUE_DEPTH,
         bytes: QUEUE_BYTES,
         flowing_bytes: 0,
         when_full: WhenFull::DropOldest,
@@ -83,7 +83,7 @@ impl<'a> Choices<'a> {
     }
 }
 
-struct World<'a> {
+struct Harness<'a> {
     session: Session,
     choices: Choices<'a>,
     limits: SessionLimits,
@@ -102,10 +102,10 @@ struct World<'a> {
 /// One byte selects each step, and its parameters follow.
 pub(crate) fn target(bytes: &[u8]) {
     let now = Time(1_000_000);
-    let mut world = World {
+    let mut world = Harness {
         session: Session::new(Arc::from("client"), Version::V311, 1, now),
         choices: Choices(bytes),
-        limits: limits(),
+        limits: session_limits(),
         now,
         out: Outputs::default(),
         tokens: Vec::new(),
@@ -118,28 +118,28 @@ pub(crate) fn target(bytes: &[u8]) {
     };
     while !world.choices.0.is_empty() {
         world.step();
-        world.check();
+        world.check_invariants();
     }
 }
 
-impl World<'_> {
+impl Harness<'_> {
     fn step(&mut self) {
         match self.choices.byte() % 12 {
             0 => self.connect(),
             1 => {
-                self.session_packet_of_any_bytes();
+                self.feed_raw_bytes();
             }
             2 => self.publish(),
             3 => self.acknowledge(),
             4 => self.subscribe(),
             5 => self.deliver(),
-            6 => self.route(),
+            6 => self.finish_routing(),
             7 => self.suback(),
             8 => {
                 self.flush();
                 self.session.pump(&self.limits, self.now, &mut self.out);
             }
-            9 => self.lose(Closing::Lost),
+            9 => self.disconnect(Closing::Lost),
             10 => {
                 self.now = self.now.after_millis(u64::from(self.choices.byte()) * 100);
                 let _ = (self.session.next_timeout(), self.session.due(self.now));
@@ -150,7 +150,7 @@ impl World<'_> {
 
     /// Connects with a CONNECT from the input, or with a predefined one.
     fn connect(&mut self) {
-        self.lose(Closing::Lost);
+        self.disconnect(Closing::Lost);
         let flags = self.choices.byte();
         let own = self.choices.bytes(120);
         let plain: &[&[u8]] = &[
@@ -162,20 +162,20 @@ impl World<'_> {
             b"\x10\x1b\0\x04MQTT\x05\0\0\x0a\x0a\x11\0\0\0\x64\x27\0\0\0\x40\0\x04abcd",
         ];
         let bytes = if own.is_empty() { plain[usize::from(flags) % plain.len()] } else { own };
-        let Ok(connect) = codec::decode_connect(bytes, &DECODE) else { return };
-        let Ok(mut negotiated) = negotiate(&connect, &server(), || "made-up".into()) else { return };
+        let Ok(connect) = codec::decode_connect(bytes, &CODEC_LIMITS) else { return };
+        let Ok(mut negotiated) = negotiate(&connect, &server_limits(), || "made-up".into()) else { return };
         self.session.attach(&mut negotiated, &self.limits, self.now, &mut self.out);
     }
 
-    fn session_packet_of_any_bytes(&mut self) {
+    fn feed_raw_bytes(&mut self) {
         let bytes = self.choices.bytes(255);
         self.feed(bytes);
     }
 
     fn feed(&mut self, mut bytes: &[u8]) {
         let version = self.session.version();
-        while let Ok(Framed::Packet { len }) = codec::frame(bytes, Some(version), &DECODE) {
-            let Ok(packet) = codec::decode(version, &bytes[..len], &DECODE) else { return };
+        while let Ok(Framed::Packet { len }) = codec::frame(bytes, Some(version), &CODEC_LIMITS) {
+            let Ok(packet) = codec::decode(version, &bytes[..len], &CODEC_LIMITS) else { return };
             if self.session.connection().is_none() || self.session.owes_too_many() && version != Version::V5 {
                 return; // nothing is read
             }
@@ -246,7 +246,7 @@ impl World<'_> {
         self.session.deliver(&delivery, &self.limits, self.now, &mut self.out);
     }
 
-    fn route(&mut self) {
+    fn finish_routing(&mut self) {
         if self.tokens.is_empty() {
             return;
         }
@@ -270,7 +270,7 @@ impl World<'_> {
         }
     }
 
-    fn lose(&mut self, closing: Closing) {
+    fn disconnect(&mut self, closing: Closing) {
         self.flush();
         self.subscribing.clear();
         let _ = self.session.detach(closing, self.now);
@@ -285,7 +285,7 @@ impl World<'_> {
                     self.tokens.extend(token);
                 }
                 Event::Subscribe(id, requested) => self.subscribing.push((id, requested.len())),
-                Event::Close(closing) => return self.lose(closing),
+                Event::Close(closing) => return self.disconnect(closing),
                 _ => {}
             }
         }
@@ -313,22 +313,22 @@ impl World<'_> {
     /// Outgoing PUBLISH packets must pass the client packet decoder, except for server-only properties.
     fn check_publish(&self, packet: &[u8]) {
         let version = self.session.version();
-        match codec::decode(version, packet, &DECODE) {
+        match codec::decode(version, packet, &CODEC_LIMITS) {
             Ok(_) | Err(codec::Violation::PropertyServerOnly) => {}
             Err(violation) => panic!("{violation} in {packet:02x?}"),
         }
     }
 
-    fn check(&mut self) {
+    fn check_invariants(&mut self) {
         self.take_events();
         let tally = std::mem::take(&mut self.out.tally);
         self.sent_qos0 += tally.published[0];
         self.acked += tally.acked;
         self.dropped += tally.queue_full + tally.qos0_away + tally.too_large + tally.expired;
         let (in_flight, awaiting, queued, bytes) = self.session.depths();
-        assert!(in_flight <= 2 * usize::from(WINDOW), "{in_flight} in flight");
+        assert!(in_flight <= 2 * usize::from(MAX_INFLIGHT), "{in_flight} in flight");
         assert!(awaiting <= 16, "{awaiting} exchanges are kept of 8 identifiers");
-        assert!(queued <= DEPTH && bytes <= QUEUE_BYTES, "{queued} messages of {bytes} bytes queued");
+        assert!(queued <= QUEUE_DEPTH && bytes <= QUEUE_BYTES, "{queued} messages of {bytes} bytes queued");
         assert!(self.session.subscribed() <= self.limits.max_subscriptions);
         let accounted = self.sent_qos0 + self.acked + in_flight as u64 + queued as u64 + self.dropped + self.reclaimed;
         assert_eq!(

@@ -7,7 +7,7 @@ use mqtt::topic;
 use mqtt::trie::Trie;
 
 /// More filters would only slow the run down.
-const MOST_FILTERS: usize = 64;
+const MAX_FILTERS: usize = 64;
 
 /// Each line is a step: `-filter` removes a filter, `=topic` looks a topic up, and anything else adds a filter.
 pub(crate) fn target(bytes: &[u8]) {
@@ -17,8 +17,8 @@ pub(crate) fn target(bytes: &[u8]) {
     for (at, line) in text.lines().enumerate() {
         match line.split_at_checked(1) {
             Some(("-", filter)) => assert_eq!(trie.remove(filter), plain.remove(filter), "removing {filter:?}"),
-            Some(("=", name)) => ask(&trie, &plain, name),
-            _ if topic::valid_filter(line) && plain.len() < MOST_FILTERS => {
+            Some(("=", name)) => check_lookup(&trie, &plain, name),
+            _ if topic::valid_filter(line) && plain.len() < MAX_FILTERS => {
                 let filter: Arc<str> = line.into();
                 assert_eq!(trie.insert(&filter, at), plain.insert(line.to_owned(), at), "inserting {line:?}");
             }
@@ -31,7 +31,7 @@ pub(crate) fn target(bytes: &[u8]) {
     }
 }
 
-fn ask(trie: &Trie<usize>, plain: &BTreeMap<String, usize>, name: &str) {
+fn check_lookup(trie: &Trie<usize>, plain: &BTreeMap<String, usize>, name: &str) {
     if !topic::valid_name(name) {
         return;
     }
@@ -43,12 +43,12 @@ fn ask(trie: &Trie<usize>, plain: &BTreeMap<String, usize>, name: &str) {
     expected.sort_unstable();
     assert_eq!(found, expected, "{name:?} among {plain:?}");
     for filter in plain.keys() {
-        assert_eq!(topic::matches(filter, name), by_definition(filter, name), "{filter:?} and {name:?}");
+        assert_eq!(topic::matches(filter, name), matches_by_spec(filter, name), "{filter:?} and {name:?}");
     }
 }
 
 /// A literal implementation of section 4.7 of the MQTT specification.
-fn by_definition(filter: &str, name: &str) -> bool {
+fn matches_by_spec(filter: &str, name: &str) -> bool {
     if name.starts_with('$') && filter.starts_with(['+', '#']) {
         return false; // [MQTT-4.7.2-1]
     }

@@ -20,21 +20,21 @@ fn corpus(target: &str) -> Vec<Vec<u8>> {
 }
 
 #[test]
-fn every_target_has_a_corpus_and_every_corpus_a_target() {
+fn corpus_files_match_targets() {
     let targets: BTreeSet<String> = TARGETS.iter().map(|(name, _)| format!("{name}.hex")).collect();
     let names = files("corpus").into_iter().map(|file| file.file_name().unwrap().to_str().unwrap().to_owned());
     assert_eq!(targets, names.collect());
 }
 
 #[test]
-fn the_corpus_is_small() {
+fn corpus_is_small() {
     let sizes = TARGETS.iter().flat_map(|(name, _)| corpus(name)).map(|bytes| bytes.len());
     let (count, bytes) = sizes.fold((0, 0), |(count, bytes), size| (count + 1, bytes + size));
     assert!(count > 100 && bytes < 1_000_000, "{count} inputs of {bytes} bytes");
 }
 
 #[test]
-fn every_input_of_the_corpus_passes_its_target() {
+fn all_corpus_inputs_pass() {
     for (name, target) in TARGETS {
         for (number, bytes) in corpus(name).iter().enumerate() {
             assert!(std::panic::catch_unwind(|| target(bytes)).is_ok(), "corpus/{name}.hex, line {}", number + 1);
@@ -43,7 +43,7 @@ fn every_input_of_the_corpus_passes_its_target() {
 }
 
 #[test]
-fn inputs_that_once_failed_pass() {
+fn regression_inputs_pass() {
     for folder in files("failed") {
         let (_, target) =
             TARGETS.iter().find(|(name, _)| folder.ends_with(name)).expect("a folder named after a target");

@@ -5,7 +5,7 @@
 
 mod bad_input;
 mod conformance;
-mod excuses;
+mod exceptions;
 mod layers;
 mod links;
 mod report;

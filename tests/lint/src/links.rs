@@ -15,7 +15,7 @@ fn headings(text: &str) -> impl Iterator<Item = String> {
 }
 
 #[test]
-fn every_link_between_pages_leads_somewhere() {
+fn doc_links_resolve() {
     let root = crate::root();
     let mut files = vec![root.join("README.md")];
     files.extend(crate::files(&root.join("docs"), "md"));

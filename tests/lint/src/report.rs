@@ -3,7 +3,7 @@
 use std::process::Command;
 
 /// Returns whether the script succeeded, and the last line of its output.
-fn report(ci: &str, name: &str, content: &str) -> (bool, String) {
+fn run_report(ci: &str, name: &str, content: &str) -> (bool, String) {
     let directory = tempfile::tempdir().unwrap();
     let file = directory.path().join(name);
     std::fs::write(&file, content).unwrap();
@@ -14,13 +14,13 @@ fn report(ci: &str, name: &str, content: &str) -> (bool, String) {
 #[test]
 fn skipped_test_is_counted_and_fails_in_ci() {
     let tests = "<all><testcase/><testcase name='b'><system-out>SKIPPED: no IPv6</system-out></testcase></all>";
-    assert_eq!(report("", "a.xml", tests), (true, "1 passed, 0 failed, 1 skipped: no IPv6".into()));
-    assert_eq!(report("true", "a.xml", tests), (false, "1 passed, 1 failed, 0 skipped".into()));
-    assert!(!report("", "a.xml", "<all><testcase><failure/></testcase></all>").0);
+    assert_eq!(run_report("", "a.xml", tests), (true, "1 passed, 0 failed, 1 skipped: no IPv6".into()));
+    assert_eq!(run_report("true", "a.xml", tests), (false, "1 passed, 1 failed, 0 skipped".into()));
+    assert!(!run_report("", "a.xml", "<all><testcase><failure/></testcase></all>").0);
 }
 
 #[test]
 fn only_listed_script_may_be_skipped_in_ci() {
-    assert!(report("true", "a.log", "SKIPPED: advisories: offline\n").0);
-    assert!(!report("true", "a.log", "SKIPPED: helm: missing\n").0);
+    assert!(run_report("true", "a.log", "SKIPPED: advisories: offline\n").0);
+    assert!(!run_report("true", "a.log", "SKIPPED: helm: missing\n").0);
 }

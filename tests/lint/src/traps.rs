@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::fs;
 use std::path::Path;
 
-const TRAPS: usize = 18;
+const TRAP_COUNT: usize = 18;
 
 fn rows(text: &str) -> Vec<(usize, Vec<String>)> {
     let row = |line: &str| {
@@ -23,11 +23,11 @@ fn assert_exists(root: &Path, test: &str) {
 }
 
 #[test]
-fn every_trap_of_the_cluster_has_a_test_that_exists() {
+fn every_cluster_trap_has_a_test() {
     let root = crate::root();
     let rows = rows(&fs::read_to_string(root.join("docs/contributing/cluster-traps.md")).unwrap());
     let numbers: BTreeSet<usize> = rows.iter().map(|(number, _)| *number).collect();
-    assert_eq!(numbers, (1..=TRAPS).collect(), "a row for each trap");
+    assert_eq!(numbers, (1..=TRAP_COUNT).collect(), "a row for each trap");
     for (number, names) in rows {
         assert!(!names.is_empty(), "trap {number} names no test");
         names.iter().for_each(|name| assert_exists(root, name));
@@ -53,11 +53,11 @@ fn assert_rows_have_tests(section: &str, least: usize) {
 }
 
 #[test]
-fn tests_named_for_complaints_exist() {
+fn tests_listed_for_user_complaints_exist() {
     assert_rows_have_tests("Complaints about other clusters", 15);
 }
 
 #[test]
-fn tests_named_for_the_rules_of_copies_exist() {
+fn tests_listed_for_replication_rules_exist() {
     assert_rows_have_tests("The rules of copies", 15);
 }

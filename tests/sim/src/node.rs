@@ -9,7 +9,7 @@ use std::path::Path;
 use std::rc::Rc;
 use std::time::Duration;
 
-use brokerd::broker::{Broker, Given};
+use brokerd::broker::{Broker, StartOptions};
 use brokerd::config::{self, Config, Sources};
 use platform::simulation;
 use tokio::runtime::{Builder, Runtime};
@@ -177,7 +177,7 @@ impl Process {
 
 /// What `brokerd::program` does.
 async fn serve(config: &Config, control: &Control) -> Result<(), String> {
-    let given = Given { memory: Some(Box::new(|| None)), ..Given::default() };
+    let given = StartOptions { memory: Some(Box::new(|| None)), ..StartOptions::default() };
     let broker = tokio::select! {
         biased;
         broker = Broker::start_with(config, given, |_| {}) => broker.map_err(|error| format!("{error:#}"))?,

@@ -10,12 +10,12 @@ use tokio::net::TcpStream;
 use tokio::process::{Child, Command};
 
 use crate::ports;
-use crate::wait::{SOON, eventually};
+use crate::wait::{MAX_WAIT, eventually};
 
 #[derive(Debug)]
 pub struct Etcd {
-    clients: SocketAddr,
-    peers: SocketAddr,
+    client_addr: SocketAddr,
+    peer_addr: SocketAddr,
     child: Option<Child>,
     directory: tempfile::TempDir,
 }
@@ -25,25 +25,25 @@ impl Etcd {
     #[must_use]
     pub fn prepare() -> Self {
         let directory = tempfile::Builder::new().prefix("brokerd-test").tempdir().expect("a directory");
-        Self { clients: ports::free(), peers: ports::free(), child: None, directory }
+        Self { client_addr: ports::free(), peer_addr: ports::free(), child: None, directory }
     }
 
     pub async fn start() -> Self {
         let mut etcd = Self::prepare();
-        etcd.up().await;
+        etcd.launch().await;
         etcd
     }
 
     /// For `cluster.etcd.endpoints`.
     #[must_use]
     pub fn url(&self) -> String {
-        format!("http://{}", self.clients)
+        format!("http://{}", self.client_addr)
     }
 
     /// Starts etcd with the data of its previous run, and waits until it serves.
-    pub async fn up(&mut self) {
+    pub async fn launch(&mut self) {
         let log = File::options().create(true).append(true).open(self.log_path()).expect("a file");
-        let (clients, peers) = (self.url(), format!("http://{}", self.peers));
+        let (clients, peers) = (self.url(), format!("http://{}", self.peer_addr));
         let mut command = Command::new(program());
         command.args(["--name", "one", "--initial-cluster", &format!("one={peers}")]);
         command.args(["--listen-client-urls", &clients, "--advertise-client-urls", &clients]);
@@ -54,7 +54,7 @@ impl Etcd {
         command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(log).kill_on_drop(true);
         let child = command.spawn();
         self.child = Some(child.unwrap_or_else(|error| panic!("{command:?}: {error}; tests/run installs it")));
-        eventually(SOON * 2, "etcd serves", async || {
+        eventually(MAX_WAIT * 2, "etcd serves", async || {
             let health = self.health().await?;
             if health.contains("\"true\"") { Ok(()) } else { Err(format!("{health}\n{}", self.log())) }
         })
@@ -62,22 +62,22 @@ impl Etcd {
     }
 
     /// Kills etcd, but keeps its data.
-    pub async fn down(&mut self) {
+    pub async fn kill(&mut self) {
         if let Some(mut child) = self.child.take() {
             child.kill().await.expect("a signal to our own child");
         }
     }
 
     /// Makes etcd reject writes, as if its database had reached its maximum size.
-    pub async fn fill(&self) {
+    pub async fn set_full(&self) {
         let body = r#"{"action":"ACTIVATE","memberID":"0","alarm":"NOSPACE"}"#;
         let head = format!("POST /v3/maintenance/alarm HTTP/1.0\r\nContent-Length: {}\r\n\r\n", body.len());
-        let answer = self.exchange(&(head + body)).await.expect("an answer");
+        let answer = self.request(&(head + body)).await.expect("an answer");
         assert!(answer.starts_with("HTTP/1.0 200"), "{answer}");
     }
 
     /// Enables authentication, with `root` and this password as the only user.
-    pub async fn lock(&self, password: &str) {
+    pub async fn enable_auth(&self, password: &str) {
         let steps = [
             ("role/add", r#"{"name":"root"}"#.to_owned()),
             ("user/add", format!(r#"{{"name":"root","password":"{password}"}}"#)),
@@ -86,18 +86,18 @@ impl Etcd {
         ];
         for (step, body) in steps {
             let head = format!("POST /v3/auth/{step} HTTP/1.0\r\nContent-Length: {}\r\n\r\n", body.len());
-            let answer = self.exchange(&(head + &body)).await.expect("an answer");
+            let answer = self.request(&(head + &body)).await.expect("an answer");
             assert!(answer.starts_with("HTTP/1.0 200"), "{step}: {answer}");
         }
     }
 
     async fn health(&self) -> Result<String, String> {
-        self.exchange("GET /health HTTP/1.0\r\n\r\n").await
+        self.request("GET /health HTTP/1.0\r\n\r\n").await
     }
 
-    async fn exchange(&self, request: &str) -> Result<String, String> {
+    async fn request(&self, request: &str) -> Result<String, String> {
         let wrong = |error: std::io::Error| error.to_string();
-        let mut stream = TcpStream::connect(self.clients).await.map_err(wrong)?;
+        let mut stream = TcpStream::connect(self.client_addr).await.map_err(wrong)?;
         stream.write_all(request.as_bytes()).await.map_err(wrong)?;
         let mut answer = String::new();
         stream.read_to_string(&mut answer).await.map_err(wrong)?;

@@ -24,7 +24,7 @@ pub struct Kubernetes {
 
 #[derive(Debug, Default)]
 struct State {
-    items: Vec<Value>,
+    slices: Vec<Value>,
     is_broken: bool,
     paths: Vec<String>,
 }
@@ -72,7 +72,7 @@ impl Kubernetes {
                 "ports": [{ "name": "mqtt", "port": 1883 }, { "name": "gossip", "port": node.port() }],
             })
         };
-        self.state.lock().unwrap().items = nodes.iter().enumerate().map(slice).collect();
+        self.state.lock().unwrap().slices = nodes.iter().enumerate().map(slice).collect();
     }
 
     /// Whether the API answers 503.
@@ -96,7 +96,7 @@ async fn serve(listener: TcpListener, tls: TlsAcceptor, state: Arc<Mutex<State>>
             while !request.ends_with(b"\r\n\r\n") {
                 request.push(stream.read_u8().await.ok()?);
             }
-            let answer = state.lock().unwrap().answer(&String::from_utf8_lossy(&request));
+            let answer = state.lock().unwrap().respond(&String::from_utf8_lossy(&request));
             stream.write_all(answer.as_bytes()).await.ok()?;
             stream.shutdown().await.ok()
         });
@@ -105,7 +105,7 @@ async fn serve(listener: TcpListener, tls: TlsAcceptor, state: Arc<Mutex<State>>
 }
 
 impl State {
-    fn answer(&mut self, request: &str) -> String {
+    fn respond(&mut self, request: &str) -> String {
         let path = request.split(' ').nth(1).unwrap_or_default().to_owned();
         let is_ours = request.to_lowercase().contains(&format!("authorization: bearer {TOKEN}\r\n"));
         let is_slices = path.starts_with("/apis/discovery.k8s.io/v1/namespaces/mqtt/endpointslices?")
@@ -116,7 +116,7 @@ impl State {
             () if self.is_broken => status(503, "the server is currently unable to handle the request"),
             () if !is_ours => status(401, "Unauthorized"),
             () if !is_slices => status(404, "the server could not find the requested resource"),
-            () => (200, json!({ "kind": "EndpointSliceList", "items": self.items })),
+            () => (200, json!({ "kind": "EndpointSliceList", "items": self.slices })),
         };
         let body = body.to_string();
         format!("HTTP/1.1 {code} X\r\nContent-Type: application/json\r\nContent-Length: {}\r\n\r\n{body}", body.len())

@@ -10,18 +10,18 @@ use std::time::Duration;
 use tokio::task::JoinHandle;
 
 pub use publisher::Publisher;
-pub use subscriber::{Habit, Subscriber};
+pub use subscriber::{Behavior, Subscriber};
 pub use world::{Phase, World};
 
 use crate::load_checker::Checker;
 use crate::packet::{Connect, Version};
 use crate::raw::Raw;
 use crate::read::Packet;
-use crate::seed::Seeded;
-use crate::wait::{SOON, within};
+use crate::seed::Rng;
+use crate::wait::{MAX_WAIT, within};
 
 /// Timeout from the last fault until every message has arrived, on a busy machine.
-pub const PATIENCE: Duration = Duration::from_secs(60);
+pub const LOAD_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The number of test iterations: `BROKERD_TEST_ROUNDS`, which `tests/nightly` sets, or else `usual`.
 #[must_use]
@@ -44,41 +44,48 @@ pub struct Load {
 impl Load {
     /// Starts six publishers and six subscribers. Subscribers come first, so that every SUBACK arrives before the first
     /// message.
-    pub async fn start(world: &World, chance: &mut Seeded) -> Self {
+    pub async fn start(world: &World, chance: &mut Rng) -> Self {
         let (mut publishers, mut subscribers) = (vec![], vec![]);
         let version = |number: usize| if number.is_multiple_of(2) { Version::V5 } else { Version::V311 };
-        let habits = [Habit::Stays, Habit::Stays, Habit::ComesAndGoes, Habit::ComesAndGoes, Habit::Away, Habit::Away];
+        let habits = [
+            Behavior::Online,
+            Behavior::Online,
+            Behavior::Flapping,
+            Behavior::Flapping,
+            Behavior::Offline,
+            Behavior::Offline,
+        ];
         for (number, habit) in habits.into_iter().enumerate() {
             let qos = [2, 2, 2, 1, 2, 1][number];
             let name = format!("subscriber-{number}");
-            let subscriber = Subscriber::new(name, version(number), qos, habit, world.clone(), chance.child());
-            subscribers.push(tokio::spawn(subscriber.ready().await.run()));
+            let subscriber = Subscriber::new(name, version(number), qos, habit, world.clone(), chance.fork());
+            subscribers.push(tokio::spawn(subscriber.start().await.run()));
         }
         for number in 0..6 {
             let (qos, is_persistent) = [(2, true), (2, true), (1, true), (1, false), (2, true), (1, true)][number];
             let publisher = Publisher::new(number as u16, version(number), qos, is_persistent, world.clone());
-            publishers.push(tokio::spawn(publisher.run(chance.child())));
+            publishers.push(tokio::spawn(publisher.run(chance.fork())));
         }
         Self { publishers, subscribers }
     }
 
     /// Stops the publishers, waits until all clients have received their messages, and checks the guarantees.
     pub async fn finish(self, world: &World, checker: Checker) {
-        world.enter(Phase::Drain);
+        world.set_phase(Phase::Drain);
         for publisher in self.publishers {
-            within(PATIENCE, "a publisher's exchanges are finished", publisher).await.expect("a publisher's end");
+            within(LOAD_TIMEOUT, "a publisher's exchanges are finished", publisher).await.expect("a publisher's end");
         }
-        world.wait_until_nothing_is_missing(PATIENCE).await;
-        world.enter(Phase::Done);
+        world.wait_for_all_messages(LOAD_TIMEOUT).await;
+        world.set_phase(Phase::Done);
         for subscriber in self.subscribers {
-            within(PATIENCE, "a subscriber ends", subscriber).await.expect("a subscriber's end");
+            within(LOAD_TIMEOUT, "a subscriber ends", subscriber).await.expect("a subscriber's end");
         }
         println!("refused: {:?}", world.refusals());
         world.with_history(|history| checker.assert(history));
     }
 }
 
-enum Opened {
+enum Attempt {
     /// With the value of Session Present.
     Accepted(Box<Raw>, bool),
     Refused(u8),
@@ -86,16 +93,16 @@ enum Opened {
     Lost,
 }
 
-async fn open(address: std::net::SocketAddr, connect: &Connect) -> Opened {
-    let Some(client) = Raw::open_if_there(address, connect.version).await else { return Opened::Lost };
-    let mut client = client.patient(6 * SOON);
+async fn try_connect(address: std::net::SocketAddr, connect: &Connect) -> Attempt {
+    let Some(client) = Raw::try_open(address, connect.version).await else { return Attempt::Lost };
+    let mut client = client.timeout(6 * MAX_WAIT);
     client.send(&connect.encode()).await;
-    match client.next_or_end().await {
-        None => Opened::Lost,
+    match client.next_packet().await {
+        None => Attempt::Lost,
         Some(Packet::Connack(connack)) if connack.code == 0 => {
-            Opened::Accepted(Box::new(client), connack.session_present)
+            Attempt::Accepted(Box::new(client), connack.session_present)
         }
-        Some(Packet::Connack(connack)) => Opened::Refused(connack.code),
+        Some(Packet::Connack(connack)) => Attempt::Refused(connack.code),
         other => panic!("{}: the first packet is {other:?} [MQTT-3.2.0-1]", connect.client_id),
     }
 }

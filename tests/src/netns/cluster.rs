@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
-use super::links::{self, HostNetwork, Way};
+use super::links::{self, Direction, HostNetwork};
 use super::relay::Relay;
-use crate::cluster::{view, wait_for_states};
+use crate::cluster::{member_states, wait_for_states};
 use crate::load::World;
 use crate::node::{Node, NodeOptions};
 
@@ -16,50 +16,50 @@ pub struct NetnsCluster {
 }
 
 #[derive(Clone, Debug, Default)]
-pub struct Making {
-    pub sets: Vec<(&'static str, &'static str)>,
+pub struct ClusterOptions {
+    pub settings: Vec<(&'static str, &'static str)>,
     pub delay: Option<Duration>,
 }
 
-impl Making {
+impl ClusterOptions {
     #[must_use]
     pub fn set(mut self, key: &'static str, value: &'static str) -> Self {
-        self.sets.push((key, value));
+        self.settings.push((key, value));
         self
     }
 
     fn options(&self, number: usize, network: &HostNetwork) -> NodeOptions {
         let others = (0..network.hosts()).filter(|other| *other != number);
-        let seeds: Vec<_> = others.map(|other| self.dialled(other)).collect();
-        let mut options = NodeOptions::clustered(&name(number), &seeds);
-        options.cluster_bind = links::cluster(number);
-        options.mqtt_bind = links::mqtt(number);
+        let seeds: Vec<_> = others.map(|other| self.advertised(other)).collect();
+        let mut options = NodeOptions::clustered(&node_name(number), &seeds);
+        options.cluster_bind = links::cluster_addr(number);
+        options.mqtt_bind = links::mqtt_addr(number);
         options.network = Some(network.host(number));
-        let advertise = self.dialled(number).to_string();
+        let advertise = self.advertised(number).to_string();
         options = options.set("cluster.advertise", &advertise).set("listeners.tcp.default.allow_anonymous", "true");
         options = options.set("cluster.peer_timeout", "3s").set("cluster.down_after", "1s");
         // Clients that are offline until the end must not lose messages.
         options = options.set("persistence.queue_depth", "1000000").set("persistence.queue_bytes", "1000000000");
-        self.sets.iter().fold(options, |options, (key, value)| options.set(key, value))
+        self.settings.iter().fold(options, |options, (key, value)| options.set(key, value))
     }
 
-    fn dialled(&self, number: usize) -> std::net::SocketAddr {
-        if self.delay.is_some() { links::relay(number) } else { links::cluster(number) }
+    fn advertised(&self, number: usize) -> std::net::SocketAddr {
+        if self.delay.is_some() { links::relay_addr(number) } else { links::cluster_addr(number) }
     }
 }
 
-pub(super) fn name(number: usize) -> String {
+pub(super) fn node_name(number: usize) -> String {
     format!("n{}", number + 1)
 }
 
 impl NetnsCluster {
     /// Starts a node on every host, all at the same moment and with all others as seeds. Waits until each sees all of
     /// them up.
-    pub async fn start(network: HostNetwork, making: Making) -> Self {
+    pub async fn start(network: HostNetwork, making: ClusterOptions) -> Self {
         let mut relays = vec![];
         if let Some(delay) = making.delay {
             for number in 0..network.hosts() {
-                relays.push(Relay::open(links::relay(number), links::cluster(number), delay).await);
+                relays.push(Relay::open(links::relay_addr(number), links::cluster_addr(number), delay).await);
             }
         }
         let nodes = (0..network.hosts()).map(|number| Node::launch(making.options(number, &network))).collect();
@@ -74,7 +74,7 @@ impl NetnsCluster {
     /// The shared state for a load test in which each client is pinned to one node.
     #[must_use]
     pub fn world(&self) -> World {
-        World::settled(&self.nodes.iter().map(Node::mqtt).collect::<Vec<_>>())
+        World::pinned(&self.nodes.iter().map(Node::mqtt).collect::<Vec<_>>())
     }
 
     pub async fn wait_until_all_up(&self) {
@@ -85,35 +85,35 @@ impl NetnsCluster {
     }
 
     /// Waits until both nodes of each pair see each other as down.
-    pub async fn wait_until_down(&self, ways: &[Way]) {
+    pub async fn wait_until_down(&self, ways: &[Direction]) {
         for (one, other) in ways {
-            wait_for_states(&self.nodes[*one], &[(&name(*other), "down")]).await;
-            wait_for_states(&self.nodes[*other], &[(&name(*one), "down")]).await;
+            wait_for_states(&self.nodes[*one], &[(&node_name(*other), "down")]).await;
+            wait_for_states(&self.nodes[*other], &[(&node_name(*one), "down")]).await;
         }
     }
 
     /// Cuts these links in both directions, and waits until both ends see each other as down.
-    pub async fn cut(&self, world: &World, pairs: &[Way]) {
-        println!("{:?}: cut {pairs:?}", world.moment());
-        world.severed(pairs);
-        let ways: Vec<Way> = pairs.iter().flat_map(|(one, other)| [(*one, *other), (*other, *one)]).collect();
+    pub async fn cut(&self, world: &World, pairs: &[Direction]) {
+        println!("{:?}: cut {pairs:?}", world.elapsed());
+        world.record_partition(pairs);
+        let ways: Vec<Direction> = pairs.iter().flat_map(|(one, other)| [(*one, *other), (*other, *one)]).collect();
         self.network.cut(&ways);
         self.wait_until_down(pairs).await;
-        println!("{:?}: both ends know", world.moment());
+        println!("{:?}: both ends know", world.elapsed());
     }
 
     pub async fn heal(&self, world: &World) {
-        println!("{:?}: heal", world.moment());
+        println!("{:?}: heal", world.elapsed());
         self.network.heal();
         self.wait_until_all_up().await;
-        println!("{:?}: all see each other", world.moment());
-        world.joined();
+        println!("{:?}: all see each other", world.elapsed());
+        world.record_heal();
     }
 
     pub async fn views(&self) -> String {
         let mut lines = String::new();
         for node in &self.nodes {
-            lines += &format!("{}: {:?}\n", node.name(), view(node).await);
+            lines += &format!("{}: {:?}\n", node.name(), member_states(node).await);
         }
         lines
     }

@@ -8,27 +8,27 @@ use std::path::PathBuf;
 use std::process::Command;
 use std::sync::Mutex;
 
-use super::namespace::{Namespace, finish};
+use super::namespace::{Namespace, run_command};
 
 /// A directed link, as the indexes of the source host and the destination host.
-pub type Way = (usize, usize);
+pub type Direction = (usize, usize);
 
 /// The bridge's address, which clients and relays use.
-const STREET: Ipv4Addr = Ipv4Addr::new(10, 66, 0, 254);
-const RELAYS: u16 = 8000;
+const BRIDGE_IP: Ipv4Addr = Ipv4Addr::new(10, 66, 0, 254);
+const RELAY_PORT: u16 = 8000;
 
 #[derive(Debug)]
 pub struct HostNetwork {
     hosts: Vec<Namespace>,
     faults: Mutex<Faults>,
-    _own: Namespace,
+    _bridge_ns: Namespace,
 }
 
 #[derive(Debug, Default)]
 struct Faults {
-    cut: BTreeSet<Way>,
-    without_streams: BTreeSet<Way>,
-    lost: u8,
+    cut: BTreeSet<Direction>,
+    tcp_cut: BTreeSet<Direction>,
+    loss_percent: u8,
 }
 
 impl HostNetwork {
@@ -36,7 +36,7 @@ impl HostNetwork {
         let own = Namespace::new();
         own.enter();
         own.run(&format!(
-            "ip link set lo up; ip link add br0 type bridge; ip addr add {STREET}/24 dev br0; ip link set br0 up"
+            "ip link set lo up; ip link add br0 type bridge; ip addr add {BRIDGE_IP}/24 dev br0; ip link set br0 up"
         ));
         let hosts: Vec<Namespace> = (0..hosts).map(|_| Namespace::new()).collect();
         for (number, host) in hosts.iter().enumerate() {
@@ -47,7 +47,7 @@ impl HostNetwork {
             let address = address(number);
             host.run(&format!("ip link set lo up; ip addr add {address}/24 dev eth0; ip link set eth0 up"));
         }
-        Self { hosts, faults: Mutex::default(), _own: own }
+        Self { hosts, faults: Mutex::default(), _bridge_ns: own }
     }
 
     #[must_use]
@@ -60,36 +60,36 @@ impl HostNetwork {
     }
 
     /// Silently drops packets in these directions.
-    pub fn cut(&self, ways: &[Way]) {
-        self.change(|faults| faults.cut.extend(ways));
+    pub fn cut(&self, ways: &[Direction]) {
+        self.update_faults(|faults| faults.cut.extend(ways));
     }
 
     /// Like [`Self::cut`], but datagrams still pass.
-    pub fn cut_streams(&self, ways: &[Way]) {
-        self.change(|faults| faults.without_streams.extend(ways));
+    pub fn cut_tcp(&self, ways: &[Direction]) {
+        self.update_faults(|faults| faults.tcp_cut.extend(ways));
     }
 
-    pub fn lose(&self, percent: u8) {
-        self.change(|faults| faults.lost = percent);
+    pub fn set_loss(&self, percent: u8) {
+        self.update_faults(|faults| faults.loss_percent = percent);
     }
 
     pub fn heal(&self) {
-        self.change(|faults| *faults = Faults::default());
+        self.update_faults(|faults| *faults = Faults::default());
     }
 
-    fn change(&self, change: impl FnOnce(&mut Faults)) {
+    fn update_faults(&self, change: impl FnOnce(&mut Faults)) {
         let mut faults = self.faults.lock().expect("nobody panics with it");
         change(&mut faults);
         let mut command = Command::new("nft");
         command.args(["-f", "-"]);
-        finish(command, &faults.rules());
+        run_command(command, &faults.rules());
     }
 }
 
 impl Faults {
     /// Replaces all rules in one transaction.
     fn rules(&self) -> String {
-        let loss = match self.lost {
+        let loss = match self.loss_percent {
             0 => String::new(),
             percent => format!("numgen random mod 100 < {percent} drop;"),
         };
@@ -97,10 +97,10 @@ impl Faults {
         for (from, to) in &self.cut {
             let _ = write!(cuts, "ip saddr {} ip daddr {} drop; ", address(*from), address(*to));
         }
-        for (from, to) in &self.without_streams {
+        for (from, to) in &self.tcp_cut {
             let _ = write!(cuts, "ip saddr {} ip daddr {} ip protocol tcp drop; ", address(*from), address(*to));
         }
-        let relays = format!("{}-{}", RELAYS, RELAYS + 99);
+        let relays = format!("{}-{}", RELAY_PORT, RELAY_PORT + 99);
         let to_relay =
             |kind: &str| if loss.is_empty() { String::new() } else { format!("{kind} dport {relays} {loss}") };
         format!(
@@ -118,21 +118,21 @@ fn address(number: usize) -> Ipv4Addr {
 }
 
 /// The address for gossip and peers.
-pub(super) fn cluster(number: usize) -> SocketAddr {
+pub(super) fn cluster_addr(number: usize) -> SocketAddr {
     (address(number), 7946).into()
 }
 
-pub(super) fn mqtt(number: usize) -> SocketAddr {
+pub(super) fn mqtt_addr(number: usize) -> SocketAddr {
     (address(number), 1883).into()
 }
 
-pub(super) fn relay(number: usize) -> SocketAddr {
-    (STREET, RELAYS + u16::try_from(number).expect("few hosts")).into()
+pub(super) fn relay_addr(number: usize) -> SocketAddr {
+    (BRIDGE_IP, RELAY_PORT + u16::try_from(number).expect("few hosts")).into()
 }
 
 /// All pairs of nodes from different groups.
 #[must_use]
-pub fn between(groups: &[&[usize]]) -> Vec<Way> {
+pub fn pairs_between(groups: &[&[usize]]) -> Vec<Direction> {
     let mut pairs = vec![];
     for (at, group) in groups.iter().enumerate() {
         for other in &groups[at + 1..] {
@@ -144,6 +144,6 @@ pub fn between(groups: &[&[usize]]) -> Vec<Way> {
 
 /// All pairs that include this node.
 #[must_use]
-pub fn all_pairs(node: usize, of: usize) -> Vec<Way> {
+pub fn pairs_with(node: usize, of: usize) -> Vec<Direction> {
     (0..of).filter(|other| *other != node).map(|other| (node, other)).collect()
 }

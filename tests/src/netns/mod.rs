@@ -2,27 +2,27 @@
 //! namespaces are anonymous, so the kernel removes them when their processes and threads exit, even after a crash.
 //! Never touches the machine's network.
 
+mod checks;
 mod cluster;
 mod links;
 mod namespace;
 mod relay;
-mod sights;
 
 use std::panic::resume_unwind;
 use std::process::{Command, Stdio};
 
-pub use cluster::{Making, NetnsCluster};
-pub use links::{HostNetwork, Way, all_pairs, between};
-pub use sights::{Known, agree, alarms, one_retained_set, serves};
+pub use checks::{Incarnations, alarms, assert_converged, assert_same_retained, assert_serving};
+pub use cluster::{ClusterOptions, NetnsCluster};
+pub use links::{Direction, HostNetwork, pairs_between, pairs_with};
 
 /// Runs a test in a namespace with a bridge to this many hosts. Without root, runs the test again in a process that is
 /// root of a user namespace. If neither works, reports the test as skipped.
 pub fn with_hosts<F: Future<Output = ()>>(hosts: usize, test: impl FnOnce(HostNetwork) -> F + Send + 'static) {
     if !rustix::process::geteuid().is_root() {
-        again_as_root();
+        rerun_as_root();
         return;
     }
-    if !works(&["--net"]) {
+    if !can_unshare(&["--net"]) {
         println!("SKIPPED: no network namespaces, nft or bridges here");
         return;
     }
@@ -37,7 +37,7 @@ pub fn with_hosts<F: Future<Output = ()>>(hosts: usize, test: impl FnOnce(HostNe
     }
 }
 
-fn works(how: &[&str]) -> bool {
+fn can_unshare(how: &[&str]) -> bool {
     let script = "ip link add br0 type bridge; ip link add v0 type veth peer name v1; nft add table bridge faults";
     let mut command = Command::new("unshare");
     command.args(how).args(["sh", "-ec", script]).stdout(Stdio::null()).stderr(Stdio::null());
@@ -45,11 +45,11 @@ fn works(how: &[&str]) -> bool {
 }
 
 /// Runs only this test, in a new process.
-fn again_as_root() {
+fn rerun_as_root() {
     let how = ["--map-root-user", "--net"];
     let thread = std::thread::current();
     let name = thread.name().filter(|name| *name != "main");
-    let Some(name) = name.filter(|_| works(&how)) else {
+    let Some(name) = name.filter(|_| can_unshare(&how)) else {
         println!("SKIPPED: this user cannot create network namespaces");
         return;
     };

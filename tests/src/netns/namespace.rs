@@ -10,7 +10,7 @@ use rustix::thread::{LinkNameSpaceType, move_into_link_name_space};
 
 #[derive(Debug)]
 pub(super) struct Namespace {
-    holder: Child,
+    process: Child,
 }
 
 impl Namespace {
@@ -21,7 +21,7 @@ impl Namespace {
         let stdout = holder.stdout.take().expect("it is piped");
         let read = BufReader::new(stdout).read_line(&mut String::new());
         assert!(read.is_ok_and(|length| length == 1), "no network namespace");
-        Self { holder }
+        Self { process: holder }
     }
 
     pub(super) fn path(&self) -> PathBuf {
@@ -29,7 +29,7 @@ impl Namespace {
     }
 
     pub(super) fn pid(&self) -> u32 {
-        self.holder.id()
+        self.process.id()
     }
 
     /// Moves this thread into the namespace, together with the threads and processes that it starts later.
@@ -41,18 +41,18 @@ impl Namespace {
     pub(super) fn run(&self, script: &str) {
         let mut command = Command::new("nsenter");
         command.arg(format!("--net={}", self.path().display())).args(["sh", "-ec", script]);
-        finish(command, "");
+        run_command(command, "");
     }
 }
 
 impl Drop for Namespace {
     fn drop(&mut self) {
-        let _ = (self.holder.kill(), self.holder.wait()); // it may have ended already
+        let _ = (self.process.kill(), self.process.wait()); // it may have ended already
     }
 }
 
 /// Runs the command with this input. Panics with its output if it fails.
-pub(super) fn finish(mut command: Command, input: &str) {
+pub(super) fn run_command(mut command: Command, input: &str) {
     command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
     let mut child = command.spawn().unwrap_or_else(|error| panic!("{command:?}: {error}"));
     let mut stdin = child.stdin.take().expect("it is piped");

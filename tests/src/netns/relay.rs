@@ -13,7 +13,7 @@ use tokio::task::JoinSet;
 use tokio::time::Instant;
 
 /// Maximum number of delayed chunks on one connection. At this limit, the relay stops reading.
-const UNDER_WAY: usize = 1024;
+const MAX_CHUNKS: usize = 1024;
 
 #[derive(Debug)]
 pub(super) struct Relay(#[expect(dead_code, reason = "its drop ends the tasks")] JoinSet<()>);
@@ -26,27 +26,27 @@ impl Relay {
         tasks.spawn(async move {
             let mut connections = JoinSet::new();
             while let Ok((near, _)) = tcp.accept().await {
-                connections.spawn(connection(near, to, delay));
+                connections.spawn(relay_tcp(near, to, delay));
                 while connections.try_join_next().is_some() {}
             }
         });
-        tasks.spawn(datagrams(udp, to, delay));
+        tasks.spawn(relay_udp(udp, to, delay));
         Self(tasks)
     }
 }
 
-async fn connection(near: TcpStream, to: SocketAddr, delay: Duration) {
+async fn relay_tcp(near: TcpStream, to: SocketAddr, delay: Duration) {
     let Ok(far) = TcpStream::connect(to).await else { return };
     let _ = (near.set_nodelay(true), far.set_nodelay(true));
     let ((near_reads, near_writes), (far_reads, far_writes)) = (near.into_split(), far.into_split());
     tokio::select! {
-        () = late(near_reads, far_writes, delay) => {}
-        () = late(far_reads, near_writes, delay) => {}
+        () = copy_delayed(near_reads, far_writes, delay) => {}
+        () = copy_delayed(far_reads, near_writes, delay) => {}
     }
 }
 
-async fn late(mut from: impl AsyncRead + Unpin, mut to: impl AsyncWrite + Unpin, delay: Duration) {
-    let (piece_tx, mut pieces) = mpsc::channel::<(Instant, Vec<u8>)>(UNDER_WAY);
+async fn copy_delayed(mut from: impl AsyncRead + Unpin, mut to: impl AsyncWrite + Unpin, delay: Duration) {
+    let (piece_tx, mut pieces) = mpsc::channel::<(Instant, Vec<u8>)>(MAX_CHUNKS);
     let read = async move {
         let mut buffer = vec![0; 16 * 1024];
         while let Ok(size @ 1..) = from.read(&mut buffer).await {
@@ -67,7 +67,7 @@ async fn late(mut from: impl AsyncRead + Unpin, mut to: impl AsyncWrite + Unpin,
 }
 
 /// Each sender gets its own socket towards the node, so that replies reach the right sender.
-async fn datagrams(front: Arc<UdpSocket>, to: SocketAddr, delay: Duration) {
+async fn relay_udp(front: Arc<UdpSocket>, to: SocketAddr, delay: Duration) {
     let mut senders: HashMap<SocketAddr, Arc<UdpSocket>> = HashMap::new();
     let mut tasks = JoinSet::new();
     let mut buffer = vec![0; 65_536];
@@ -76,7 +76,7 @@ async fn datagrams(front: Arc<UdpSocket>, to: SocketAddr, delay: Duration) {
             let back = UdpSocket::bind("0.0.0.0:0").await.expect("a port of the network");
             back.connect(to).await.expect("a host of the network");
             let back = entry.insert(Arc::new(back)).clone();
-            tasks.spawn(answers(back, front.clone(), from, delay));
+            tasks.spawn(relay_replies(back, front.clone(), from, delay));
         }
         let (back, datagram) = (senders[&from].clone(), buffer[..size].to_vec());
         tasks.spawn(async move {
@@ -87,7 +87,7 @@ async fn datagrams(front: Arc<UdpSocket>, to: SocketAddr, delay: Duration) {
     }
 }
 
-async fn answers(back: Arc<UdpSocket>, front: Arc<UdpSocket>, to: SocketAddr, delay: Duration) {
+async fn relay_replies(back: Arc<UdpSocket>, front: Arc<UdpSocket>, to: SocketAddr, delay: Duration) {
     let mut tasks = JoinSet::new();
     let mut buffer = vec![0; 65_536];
     loop {

@@ -8,7 +8,7 @@ use std::time::Duration;
 use tokio::sync::watch;
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(super) enum Way {
+pub(super) enum LinkState {
     #[default]
     Open,
     /// Everything arrives with this delay.
@@ -24,83 +24,83 @@ pub(super) type Pair = (usize, usize);
 
 #[derive(Debug, Default)]
 pub(super) struct Links {
-    ways: watch::Sender<HashMap<Pair, Way>>,
+    states: watch::Sender<HashMap<Pair, LinkState>>,
     /// The number of open connections in each direction.
-    passing: Mutex<HashMap<Pair, usize>>,
-    ended: Condvar,
+    connections: Mutex<HashMap<Pair, usize>>,
+    closed: Condvar,
 }
 
 impl Links {
     /// Sets the state of these directions. For `Cut`, waits until their connections have closed.
-    pub(super) fn set(&self, pairs: &[Pair], way: Way) {
-        self.ways.send_modify(|ways| {
+    pub(super) fn set(&self, pairs: &[Pair], way: LinkState) {
+        self.states.send_modify(|ways| {
             for pair in pairs {
-                if way == Way::Open {
+                if way == LinkState::Open {
                     ways.remove(pair)
                 } else {
                     ways.insert(*pair, way)
                 };
             }
         });
-        if way == Way::Cut {
+        if way == LinkState::Cut {
             tokio::task::block_in_place(|| {
-                let passing = self.passing.lock().expect("nobody panicked with it");
+                let passing = self.connections.lock().expect("nobody panicked with it");
                 let is_passing = |(from, to): &Pair| pairs.contains(&(*from, *to)) || pairs.contains(&(*to, *from));
                 let still = |passing: &mut HashMap<Pair, usize>| passing.keys().any(is_passing);
-                drop(self.ended.wait_while(passing, still).expect("nobody panicked with it"));
+                drop(self.closed.wait_while(passing, still).expect("nobody panicked with it"));
             });
         }
     }
 
     pub(super) fn heal(&self) {
-        self.ways.send_replace(HashMap::new());
+        self.states.send_replace(HashMap::new());
     }
 
-    pub(super) fn way(&self, pair: Pair) -> Way {
-        self.ways.borrow().get(&pair).copied().unwrap_or_default()
+    pub(super) fn state(&self, pair: Pair) -> LinkState {
+        self.states.borrow().get(&pair).copied().unwrap_or_default()
     }
 
     pub(super) fn is_cut(&self, (from, to): Pair) -> bool {
-        self.way((from, to)) == Way::Cut || self.way((to, from)) == Way::Cut
+        self.state((from, to)) == LinkState::Cut || self.state((to, from)) == LinkState::Cut
     }
 
-    pub(super) async fn is_cut_now(&self, pair: Pair) {
-        let mut ways = self.ways.subscribe();
+    pub(super) async fn wait_until_cut(&self, pair: Pair) {
+        let mut ways = self.states.subscribe();
         while !self.is_cut(pair) {
             let _ = ways.changed().await; // cannot fail, because we own the sender
         }
     }
 
     /// Waits until data in this direction may arrive.
-    pub(super) async fn passes(&self, pair: Pair) {
-        let mut ways = self.ways.subscribe();
+    pub(super) async fn wait_to_forward(&self, pair: Pair) {
+        let mut ways = self.states.subscribe();
         loop {
-            match self.way(pair) {
-                Way::Open => return,
-                Way::Slow(by) => return tokio::time::sleep(by).await,
-                Way::Silent | Way::Cut => drop(ways.changed().await),
+            match self.state(pair) {
+                LinkState::Open => return,
+                LinkState::Slow(by) => return tokio::time::sleep(by).await,
+                LinkState::Silent | LinkState::Cut => drop(ways.changed().await),
             }
         }
     }
 
     /// Counts one connection until the result is dropped.
-    pub(super) fn pass(self: &Arc<Self>, pair: Pair) -> Passing {
-        *self.passing.lock().expect("nobody panicked with it").entry(pair).or_default() += 1;
-        Passing(self.clone(), pair)
+    pub(super) fn track(self: &Arc<Self>, pair: Pair) -> ConnectionGuard {
+        *self.connections.lock().expect("nobody panicked with it").entry(pair).or_default() += 1;
+        ConnectionGuard(self.clone(), pair)
     }
 }
 
-pub(super) struct Passing(Arc<Links>, Pair);
+pub(super) struct ConnectionGuard(Arc<Links>, Pair);
 
-impl Drop for Passing {
+impl Drop for ConnectionGuard {
     fn drop(&mut self) {
-        let mut passing = self.0.passing.lock().expect("nobody panicked with it");
+        let mut passing = self.0.connections.lock().expect("nobody panicked with it");
         if let Some(count) = passing.get_mut(&self.1) {
             *count -= 1;
             if *count == 0 {
                 passing.remove(&self.1);
             }
         }
-        self.0.ended.notify_all();
+        self.0.closed.notify_all();
     }
 }

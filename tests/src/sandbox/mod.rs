@@ -2,10 +2,10 @@
 //! only through their clients.
 
 mod clients;
-mod line;
 mod links;
 mod relay;
-mod story;
+mod scenario;
+mod store_link;
 
 use std::net::SocketAddr;
 use std::path::Path;
@@ -14,7 +14,7 @@ use std::sync::Arc;
 use std::thread::JoinHandle;
 use std::time::Duration;
 
-use brokerd::broker::{Broker, Given};
+use brokerd::broker::{Broker, StartOptions};
 use brokerd::config::{self, Config, Machine, Sources};
 use brokerd::worker::Workers;
 use tempfile::TempDir;
@@ -22,13 +22,13 @@ use tokio::runtime::{Handle, RuntimeFlavor};
 use tokio::sync::oneshot;
 use tokio_util::sync::CancellationToken;
 
-pub use story::{Step, play};
+pub use scenario::{Step, play};
 
-use crate::node::{SECRET, has_unasked_replicas};
+use crate::node::{SECRET, must_disable_replicas};
 use crate::wait::soon;
-use line::Line;
-use links::{Links, Pair, Way};
+use links::{LinkState, Links, Pair};
 use relay::Relay;
+use store_link::StoreLink;
 
 #[derive(Debug)]
 pub struct Sandbox {
@@ -49,7 +49,7 @@ pub struct SandboxNode {
     /// `None` once a restart has taken the directory.
     directory: Option<TempDir>,
     relay: Option<Relay>,
-    line: Option<Arc<Line>>,
+    store_link: Option<Arc<StoreLink>>,
 }
 
 impl Sandbox {
@@ -60,27 +60,27 @@ impl Sandbox {
 
     /// Like [`Self::start`], with further settings, each as `key=value`.
     pub async fn start_with(size: usize, settings: &[&str]) -> Self {
-        Self::start_on(size, settings, None).await
+        Self::start_with_store(size, settings, None).await
     }
 
     /// Starts nodes that share a store in memory.
-    pub async fn start_sharing(size: usize, settings: &[&str]) -> Self {
-        Self::start_on(size, settings, Some(store::shared_memory())).await
+    pub async fn start_shared(size: usize, settings: &[&str]) -> Self {
+        Self::start_with_store(size, settings, Some(store::shared_memory())).await
     }
 
-    async fn start_on(size: usize, settings: &[&str], store: Option<Arc<dyn store::Backend>>) -> Self {
+    async fn start_with_store(size: usize, settings: &[&str], store: Option<Arc<dyn store::Backend>>) -> Self {
         if let Ok(filter) = std::env::var("BROKERD_TEST_LOG") {
             let _ = brokerd::telemetry::init(&filter, 0); // another test of this process may have done so
         }
         let settings = settings.iter().map(ToString::to_string).collect();
         let mut sandbox = Self { nodes: Vec::new(), links: Arc::default(), store, settings };
         for _ in 0..size {
-            sandbox.join().await;
+            sandbox.add_node().await;
         }
         sandbox
     }
 
-    pub async fn join(&mut self) {
+    pub async fn add_node(&mut self) {
         let number = self.nodes.len();
         let relay = Relay::open(number, self.links.clone()).await;
         let node = self.start_node(number, relay, new_directory()).await;
@@ -100,11 +100,11 @@ impl Sandbox {
     }
 
     async fn restart_in(&mut self, number: usize, old: Option<TempDir>) {
-        let relay = self.nodes.remove(number).end().await;
-        self.links.set(&self.ways_of(number), Way::Open);
+        let relay = self.nodes.remove(number).into_relay().await;
+        self.links.set(&self.links_of(number), LinkState::Open);
         let directory = new_directory();
         if let Some(old) = old {
-            copy(&old.path().join("data"), &directory.path().join("data"));
+            copy_dir(&old.path().join("data"), &directory.path().join("data"));
         }
         let node = self.start_node(number, relay, directory).await;
         self.nodes.insert(number, node);
@@ -112,9 +112,9 @@ impl Sandbox {
 
     /// New nodes use the first one as their seed. A returning node knows all others.
     async fn start_node(&self, number: usize, relay: Relay, directory: TempDir) -> SandboxNode {
-        let line = self.store.clone().map(Line::to);
+        let line = self.store.clone().map(StoreLink::new);
         let known = if number < self.nodes.len() { self.nodes.len() } else { self.nodes.len().min(1) };
-        let seeds: Vec<_> = self.nodes[..known].iter().filter_map(SandboxNode::front).collect();
+        let seeds: Vec<_> = self.nodes[..known].iter().filter_map(SandboxNode::relay_address).collect();
         SandboxNode::start(number, relay, &seeds, &self.settings, line, directory).await
     }
 
@@ -126,45 +126,45 @@ impl Sandbox {
     }
 
     pub fn isolate(&self, number: usize) {
-        self.links.set(&self.ways_of(number), Way::Cut);
+        self.links.set(&self.links_of(number), LinkState::Cut);
     }
 
     pub fn cut(&self) {
-        let ways: Vec<Pair> = (0..=self.nodes.len()).flat_map(|number| self.ways_of(number)).collect();
-        self.links.set(&ways, Way::Cut);
+        let ways: Vec<Pair> = (0..=self.nodes.len()).flat_map(|number| self.links_of(number)).collect();
+        self.links.set(&ways, LinkState::Cut);
     }
 
     pub fn cut_between(&self, one: usize, other: usize) {
-        self.links.set(&[(one, other), (other, one)], Way::Cut);
+        self.links.set(&[(one, other), (other, one)], LinkState::Cut);
     }
 
     /// Stops messages from the first node to the second, but not in the other direction. Connections stay open.
     pub fn silence(&self, from: usize, to: usize) {
-        self.links.set(&[(from, to)], Way::Silent);
+        self.links.set(&[(from, to)], LinkState::Silent);
     }
 
     pub fn slow_down(&self, one: usize, other: usize, by: Duration) {
-        self.links.set(&[(one, other), (other, one)], Way::Slow(by));
+        self.links.set(&[(one, other), (other, one)], LinkState::Slow(by));
     }
 
     /// Silently blocks all traffic between this node and its peers, as if it were paused. It still serves its clients.
     pub fn stall(&self, number: usize) {
-        self.links.set(&self.ways_of(number), Way::Silent);
+        self.links.set(&self.links_of(number), LinkState::Silent);
     }
 
     pub fn resume(&self, number: usize) {
-        self.links.set(&self.ways_of(number), Way::Open);
+        self.links.set(&self.links_of(number), LinkState::Open);
     }
 
     pub fn heal_between(&self, one: usize, other: usize) {
-        self.links.set(&[(one, other), (other, one)], Way::Open);
+        self.links.set(&[(one, other), (other, one)], LinkState::Open);
     }
 
     pub fn heal(&self) {
         self.links.heal();
     }
 
-    fn ways_of(&self, number: usize) -> Vec<Pair> {
+    fn links_of(&self, number: usize) -> Vec<Pair> {
         let others = (0..=self.nodes.len()).filter(|other| *other != number);
         others.flat_map(|other| [(number, other), (other, number)]).collect()
     }
@@ -174,7 +174,7 @@ impl SandboxNode {
     /// Cuts the node off from a shared store, and stops it. Unlike a killed process, the node still disconnects its
     /// clients properly.
     pub fn kill(&mut self) {
-        if let Some(line) = &self.line {
+        if let Some(line) = &self.store_link {
             line.cut();
         }
         self.stop.cancel();
@@ -185,12 +185,12 @@ impl SandboxNode {
         self.directory.as_ref().expect("the node runs").path().join("admin.sock")
     }
 
-    fn front(&self) -> Option<SocketAddr> {
+    fn relay_address(&self) -> Option<SocketAddr> {
         self.relay.as_ref().map(Relay::address)
     }
 
     /// Waits until the node has stopped, and returns its relay.
-    async fn end(mut self) -> Relay {
+    async fn into_relay(mut self) -> Relay {
         let relay = self.relay.take().expect("only the end takes it");
         let ending = tokio::task::spawn_blocking(move || drop(self));
         ending.await.expect("the end of a node");
@@ -202,7 +202,7 @@ impl SandboxNode {
         relay: Relay,
         seeds: &[SocketAddr],
         settings: &[String],
-        line: Option<Arc<Line>>,
+        line: Option<Arc<StoreLink>>,
         directory: TempDir,
     ) -> Self {
         let config = configuration(number, directory.path(), relay.address(), seeds, settings);
@@ -216,7 +216,7 @@ impl SandboxNode {
             runtime.block_on(async move {
                 let here = Handle::current();
                 let store = backend.map(|line| Arc::new(store::Store::remote(line, store::Settings::default(), &here)));
-                let given = Given { store, ..Given::default() };
+                let given = StartOptions { store, ..StartOptions::default() };
                 let started = Broker::start_with(&config, given, |broker| upstream.set(broker.cluster_address()));
                 let broker = started.await.unwrap_or_else(|error| panic!("node {number}: {error:#}"));
                 let address = broker.listeners().iter().find_map(|listener| listener.address()).unwrap();
@@ -227,7 +227,15 @@ impl SandboxNode {
             stopped.cancel();
         });
         let (mqtt, workers) = soon("the node is ready", addresses).await.expect("the node started");
-        Self { mqtt, workers, stop, thread: Some(thread), directory: Some(directory), relay: Some(relay), line }
+        Self {
+            mqtt,
+            workers,
+            stop,
+            thread: Some(thread),
+            directory: Some(directory),
+            relay: Some(relay),
+            store_link: line,
+        }
     }
 }
 
@@ -241,14 +249,14 @@ impl Drop for SandboxNode {
     fn drop(&mut self) {
         self.stop.cancel();
         if let Some(thread) = self.thread.take() {
-            let _ = beside_relays(|| thread.join()); // the thread has already printed its panic
+            let _ = run_blocking(|| thread.join()); // the thread has already printed its panic
         }
     }
 }
 
 /// Runs blocking work. A blocked thread of the test's runtime can stall the relays of all its clusters, whose nodes
 /// would then lose their quorum.
-fn beside_relays<T>(work: impl FnOnce() -> T) -> T {
+fn run_blocking<T>(work: impl FnOnce() -> T) -> T {
     match Handle::try_current().map(|runtime| runtime.runtime_flavor()) {
         Ok(RuntimeFlavor::MultiThread) => tokio::task::block_in_place(work),
         _ => work(),
@@ -260,8 +268,8 @@ fn new_directory() -> TempDir {
 }
 
 /// Preserves sparse files. A journal consists mostly of holes, which the next start would otherwise read and sync.
-fn copy(from: &Path, to: &Path) {
-    let copied = beside_relays(|| Command::new("cp").arg("-a").args([from, to]).status()).expect("cp runs");
+fn copy_dir(from: &Path, to: &Path) {
+    let copied = run_blocking(|| Command::new("cp").arg("-a").args([from, to]).status()).expect("cp runs");
     assert!(copied.success(), "a copy of the node's data");
 }
 
@@ -282,7 +290,7 @@ fn configuration(
         format!("cluster.secret={SECRET}"),
         "cluster.gossip_interval=50ms".into(),
     ];
-    let replicas = has_unasked_replicas(settings.iter()).then(|| "persistence.replicas=0".to_owned());
+    let replicas = must_disable_replicas(settings.iter()).then(|| "persistence.replicas=0".to_owned());
     let sources = Sources {
         set: own.into_iter().chain(replicas).chain(settings.iter().cloned()).collect(),
         node_name: Some(format!("s{number}")),

@@ -10,14 +10,14 @@ use tokio::net::{TcpListener, TcpStream, UdpSocket};
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 
-use super::links::{Links, Pair, Way};
+use super::links::{LinkState, Links, Pair};
 
 /// The address to which a node binds, and from which it connects.
 pub(super) fn address_of(number: usize) -> Ipv4Addr {
     Ipv4Addr::new(127, 66, 0, u8::try_from(number + 1).expect("a small cluster"))
 }
 
-fn number_of(address: SocketAddr) -> Option<usize> {
+fn node_number(address: SocketAddr) -> Option<usize> {
     let IpAddr::V4(address) = address.ip() else { return None };
     let [127, 66, 0, last] = address.octets() else { return None };
     usize::from(last).checked_sub(1)
@@ -52,8 +52,8 @@ impl Relay {
         let address = tcp.local_addr().expect("an address");
         let upstream = Upstream(watch::Sender::new(None));
         let mut tasks = JoinSet::new();
-        tasks.spawn(streams(number, tcp, upstream.clone(), links.clone()));
-        tasks.spawn(datagrams(number, Arc::new(udp), upstream.clone(), links));
+        tasks.spawn(accept_loop(number, tcp, upstream.clone(), links.clone()));
+        tasks.spawn(relay_udp(number, Arc::new(udp), upstream.clone(), links));
         Self { address, upstream, _tasks: tasks }
     }
 
@@ -76,12 +76,12 @@ async fn bind() -> (TcpListener, UdpSocket) {
     }
 }
 
-async fn streams(number: usize, listener: TcpListener, upstream: Upstream, links: Arc<Links>) {
+async fn accept_loop(number: usize, listener: TcpListener, upstream: Upstream, links: Arc<Links>) {
     let mut passing = JoinSet::new();
     while let Ok((near, from)) = listener.accept().await {
-        let Some(from) = number_of(from) else { continue };
+        let Some(from) = node_number(from) else { continue };
         let pair = (from, number);
-        let passes = links.pass(pair);
+        let passes = links.track(pair);
         if links.is_cut(pair) {
             continue; // dropping the stream closes it
         }
@@ -89,16 +89,16 @@ async fn streams(number: usize, listener: TcpListener, upstream: Upstream, links
         passing.spawn(async move {
             let _passes = passes;
             tokio::select! {
-                () = stream(near, &upstream, pair, &links) => {}
-                () = links.is_cut_now(pair) => {}
+                () = relay_tcp(near, &upstream, pair, &links) => {}
+                () = links.wait_until_cut(pair) => {}
             }
         });
         while passing.try_join_next().is_some() {}
     }
 }
 
-async fn stream(near: TcpStream, upstream: &Upstream, pair: Pair, links: &Links) {
-    links.passes(pair).await;
+async fn relay_tcp(near: TcpStream, upstream: &Upstream, pair: Pair, links: &Links) {
+    links.wait_to_forward(pair).await;
     let Ok(far) = TcpStream::connect(upstream.get().await).await else { return };
     let _ = (near.set_nodelay(true), far.set_nodelay(true));
     let ((near_reads, near_writes), (far_reads, far_writes)) = (near.into_split(), far.into_split());
@@ -111,38 +111,38 @@ async fn stream(near: TcpStream, upstream: &Upstream, pair: Pair, links: &Links)
 async fn copy(mut from: impl AsyncRead + Unpin, mut to: impl AsyncWrite + Unpin, pair: Pair, links: &Links) {
     let mut buffer = vec![0; 16 * 1024];
     while let Ok(size @ 1..) = from.read(&mut buffer).await {
-        links.passes(pair).await;
+        links.wait_to_forward(pair).await;
         if to.write_all(&buffer[..size]).await.is_err() {
             return;
         }
     }
-    links.passes(pair).await; // delays the end of the stream too
+    links.wait_to_forward(pair).await; // delays the end of the stream too
 }
 
 /// Each sender gets its own socket towards the node, so that replies reach the right sender.
-async fn datagrams(number: usize, front: Arc<UdpSocket>, upstream: Upstream, links: Arc<Links>) {
+async fn relay_udp(number: usize, front: Arc<UdpSocket>, upstream: Upstream, links: Arc<Links>) {
     let mut senders: HashMap<(SocketAddr, SocketAddr), Arc<UdpSocket>> = HashMap::new();
     let mut answers = JoinSet::new();
     let mut buffer = vec![0; 65_536];
     while let Ok((size, from)) = front.recv_from(&mut buffer).await {
-        let Some(pair) = number_of(from).map(|from| (from, number)) else { continue };
-        if !is_heard(&links, pair) {
+        let Some(pair) = node_number(from).map(|from| (from, number)) else { continue };
+        if !allows_udp(&links, pair) {
             continue;
         }
-        let Some(back) = back(&mut senders, from, &upstream).await else { continue };
+        let Some(back) = upstream_socket(&mut senders, from, &upstream).await else { continue };
         if Arc::strong_count(&back) == 2 {
-            answers.spawn(answer(back.clone(), front.clone(), from, (pair.1, pair.0), links.clone()));
+            answers.spawn(relay_replies(back.clone(), front.clone(), from, (pair.1, pair.0), links.clone()));
         }
         let _ = back.send(&buffer[..size]).await; // datagrams may be lost
     }
 }
 
 /// For simplicity, slow links do not delay datagrams.
-fn is_heard(links: &Links, pair: Pair) -> bool {
-    matches!(links.way(pair), Way::Open | Way::Slow(_))
+fn allows_udp(links: &Links, pair: Pair) -> bool {
+    matches!(links.state(pair), LinkState::Open | LinkState::Slow(_))
 }
 
-async fn back(
+async fn upstream_socket(
     senders: &mut HashMap<(SocketAddr, SocketAddr), Arc<UdpSocket>>,
     from: SocketAddr,
     upstream: &Upstream,
@@ -156,11 +156,11 @@ async fn back(
     Some(senders.entry((from, to)).insert_entry(Arc::new(socket)).get().clone())
 }
 
-async fn answer(back: Arc<UdpSocket>, front: Arc<UdpSocket>, to: SocketAddr, pair: Pair, links: Arc<Links>) {
+async fn relay_replies(back: Arc<UdpSocket>, front: Arc<UdpSocket>, to: SocketAddr, pair: Pair, links: Arc<Links>) {
     let mut buffer = vec![0; 65_536];
     loop {
         match back.recv(&mut buffer).await {
-            Ok(size) if is_heard(&links, pair) => drop(front.send_to(&buffer[..size], to).await),
+            Ok(size) if allows_udp(&links, pair) => drop(front.send_to(&buffer[..size], to).await),
             Ok(_) => {}
             Err(_) => tokio::task::yield_now().await, // refused: the node is down, or not up yet
         }

@@ -1,7 +1,7 @@
 //! Generates a story from a seed.
 
 use super::step::{Step, Story};
-use crate::seed::Seeded;
+use crate::seed::Rng;
 
 pub(super) const TOPICS: [&str; 4] = ["a", "a/b", "a/c", "b"];
 const FILTERS: [&str; 10] = ["a", "a/b", "a/+", "a/#", "#", "+/b", "b", "$share/g/a", "$share/g/a/#", "$share/h/#"];
@@ -30,13 +30,13 @@ pub enum FaultLevel {
 /// The same seed always gives the same story.
 #[must_use]
 pub fn generate(seed: u64, nodes: usize, fault_level: FaultLevel) -> Story {
-    let mut random = Seeded::from(seed);
+    let mut random = Rng::new(seed);
     if fault_level == FaultLevel::Roaming {
         return Story { seed, nodes, steps: roaming(&mut random, nodes) };
     }
     let mut state = State { nodes, fault_level, connected: [false; CLIENTS], dead: None, fault_steps: 0 };
     let count = 12 + random.below(20);
-    let (mut steps, epilogue) = rare_cases(&mut Seeded::from(!seed), nodes);
+    let (mut steps, epilogue) = rare_cases(&mut Rng::new(!seed), nodes);
     let total = steps.len() + count;
     steps.extend((0..3).map(|client| connect(&mut state, &mut random, client)));
     while steps.len() < total {
@@ -47,15 +47,15 @@ pub fn generate(seed: u64, nodes: usize, fault_level: FaultLevel) -> Story {
 }
 
 /// Three clients move before, during and after a partition. A publisher on each node stays there.
-fn roaming(random: &mut Seeded, nodes: usize) -> Vec<Step> {
+fn roaming(random: &mut Rng, nodes: usize) -> Vec<Step> {
     const ROAMERS: usize = 3;
-    let resume = |random: &mut Seeded, client| Step::Connect {
+    let resume = |random: &mut Rng, client| Step::Connect {
         client,
         node: random.below(nodes),
         is_v5: random.below(3) > 0,
         is_persistent: true,
     };
-    let roam = |random: &mut Seeded| {
+    let roam = |random: &mut Rng| {
         let (roamer, client) = (random.below(ROAMERS), ROAMERS + random.below(nodes));
         let (topic, qos) = ((*random.pick(&TOPICS)).into(), 1 + random.below(2) as u8);
         match random.below(10) {
@@ -85,7 +85,7 @@ fn roaming(random: &mut Seeded, nodes: usize) -> Vec<Step> {
 /// leaves a node. A node dies right after an acknowledgement.
 ///
 /// Returns the first and the last steps of the story.
-fn rare_cases(random: &mut Seeded, nodes: usize) -> (Vec<Step>, Vec<Step>) {
+fn rare_cases(random: &mut Rng, nodes: usize) -> (Vec<Step>, Vec<Step>) {
     let (one, other, third) = (CLIENTS, CLIENTS + 1, CLIENTS + 2);
     let here = random.below(nodes);
     let there = (here + 1 + random.below(nodes - 1)) % nodes;
@@ -114,7 +114,7 @@ fn rare_cases(random: &mut Seeded, nodes: usize) -> (Vec<Step>, Vec<Step>) {
     }
 }
 
-fn next(state: &mut State, random: &mut Seeded) -> Step {
+fn next(state: &mut State, random: &mut Rng) -> Step {
     if state.fault_steps > 0 {
         state.fault_steps += 1;
         if state.fault_steps > 5 {
@@ -140,18 +140,18 @@ fn next(state: &mut State, random: &mut Seeded) -> Step {
     }
 }
 
-fn connect(state: &mut State, random: &mut Seeded, client: usize) -> Step {
+fn connect(state: &mut State, random: &mut Rng, client: usize) -> Step {
     state.connected[client] = true;
     let node = random.below(state.nodes);
     Step::Connect { client, node, is_v5: random.below(3) > 0, is_persistent: random.below(2) == 0 }
 }
 
-fn publish(random: &mut Seeded, client: usize) -> Step {
+fn publish(random: &mut Rng, client: usize) -> Step {
     let (qos, is_retained, is_awaited) = (random.below(3) as u8, random.below(5) == 0, random.below(2) == 0);
     Step::Publish { client, topic: (*random.pick(&TOPICS)).into(), qos, is_retained, is_awaited }
 }
 
-fn fault(state: &mut State, random: &mut Seeded) -> Step {
+fn fault(state: &mut State, random: &mut Rng) -> Step {
     if let Some(node) = state.dead
         && state.fault_steps == 0
     {

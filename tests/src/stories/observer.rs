@@ -22,11 +22,11 @@ impl Observer {
     /// Records until the node dies.
     pub(super) async fn start(story: &str, node: usize, address: SocketAddr) -> Self {
         let client = Raw::connect(address, &Connect::v5(&format!("witness{node}-{story}"))).await;
-        let mut client = client.patient(Duration::from_secs(3600));
+        let mut client = client.timeout(Duration::from_secs(3600));
         client.subscribe("$presence/+", 0).await;
         let (prefix, (seen_tx, seen)) = (format!("{story}-c"), watch::channel(Vec::new()));
         let reading = async move {
-            while let Some(packet) = client.next_or_end().await {
+            while let Some(packet) = client.next_packet().await {
                 let Packet::Publish(message) = packet else { continue };
                 seen_tx.send_modify(|seen| seen.extend(read(message.text(), &prefix)));
             }

@@ -40,7 +40,7 @@ impl View {
             Question::RouteSums(Nothing {}),
             Question::Stats(Nothing {}),
         ] {
-            admin.ask(question).await?.into_iter().for_each(|answer| view.take(answer));
+            admin.query(question).await?.into_iter().for_each(|answer| view.take(answer));
         }
         Ok(view)
     }

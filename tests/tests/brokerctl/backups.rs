@@ -10,13 +10,13 @@ use tests::cluster::{Cluster, wait_for_states};
 use tests::node::{Node, NodeOptions};
 use tests::packet::Connect;
 use tests::raw::Raw;
-use tests::wait::{SOON, eventually};
+use tests::wait::{MAX_WAIT, eventually};
 use tokio::process::Command;
 
 const WITH_USERS: [(&str, &str); 2] = [("auth.identities", "true"), ("listeners.tcp.default.allow_anonymous", "false")];
 
 fn options(name: &str, settings: &[(&str, &str)]) -> NodeOptions {
-    let options = NodeOptions::alone(name).set("persistence.backend", "disk");
+    let options = NodeOptions::single(name).set("persistence.backend", "disk");
     settings.iter().fold(options, |options, (key, value)| options.set(key, value))
 }
 
@@ -36,7 +36,7 @@ async fn login(node: &Node, id: &str, secret: &str) -> u8 {
 }
 
 #[tokio::test]
-async fn users_rights_and_bans_come_back_and_nothing_that_was_revoked() {
+async fn import_restores_users_permissions_and_bans() {
     let directory = tempfile::tempdir().unwrap();
     let file = |name: &str, text: &str| {
         let path = directory.path().join(name);
@@ -59,7 +59,7 @@ async fn users_rights_and_bans_come_back_and_nothing_that_was_revoked() {
     old.ctl().table(&["admins", "add", "night", "--role", "operator"]).await;
     assert_eq!(login(&old, "pump", pump).await, 0);
     // The CONNACK does not wait until the first use of a secret is written.
-    eventually(SOON, "the first use of the secret", async || {
+    eventually(MAX_WAIT, "the first use of the secret", async || {
         let users = run(&old, &["users", "list"]).await;
         if users[0]["credentials"][0]["first_used"].is_u64() { Ok(()) } else { Err(users.to_string()) }
     })
@@ -107,14 +107,14 @@ async fn archives_of_earlier_releases_open() {
     let imported = run(&node, &["data", "import", archive.to_str().unwrap()]).await;
     let expected = json!({"sessions": 1, "messages": 2, "retained": 1, "delayed": 0, "identities": 0, "skipped": 0});
     assert_eq!(imported, expected);
-    let (mut client, connack) = Raw::connect_with_answer(node.mqtt(), &Connect::v5("away").persistent()).await;
+    let (mut client, connack) = Raw::connect_with_ack(node.mqtt(), &Connect::v5("away").persistent()).await;
     assert!(connack.session_present);
     assert_eq!(client.receive().await.text(), "one");
     assert_eq!(client.receive().await.text(), "two");
 }
 
 #[tokio::test]
-async fn users_of_nodes_that_keep_sessions_in_memory_are_saved() {
+async fn memory_backend_exports_users() {
     let directory = tempfile::tempdir().unwrap();
     let in_memory = |name| options(name, &WITH_USERS).set("persistence.backend", "memory");
     let old = Node::start(in_memory("old")).await;
@@ -158,7 +158,7 @@ async fn without_replicas(nodes: usize) -> Cluster {
 }
 
 #[tokio::test]
-async fn a_member_that_was_forced_out_is_no_obstacle() {
+async fn export_works_after_force_leave() {
     let mut cluster = without_replicas(2).await;
     cluster.nodes[1].kill9();
     let first = &cluster.nodes[0];
@@ -173,7 +173,7 @@ async fn a_member_that_was_forced_out_is_no_obstacle() {
 }
 
 #[tokio::test]
-async fn stopped_node_stops_backups_only_if_it_kept_data() {
+async fn stopped_node_with_data_blocks_export() {
     let mut cluster = without_replicas(3).await;
     let directory = tempfile::tempdir().unwrap();
     let path = |name: &str| directory.path().join(name).display().to_string();
@@ -192,7 +192,7 @@ async fn stopped_node_stops_backups_only_if_it_kept_data() {
     assert!(refused.code == 3 && refused.stderr.contains("force-leave n2"), "{refused:?}");
 }
 
-fn exporting(node: &Node, to: &str, output: Stdio) -> Command {
+fn export_command(node: &Node, to: &str, output: Stdio) -> Command {
     let mut command = Command::new(binaries::brokerctl());
     command.args(["--endpoint", &format!("unix:{}", node.admin_socket().display()), "data", "export", to]);
     command.stdin(Stdio::null()).stdout(output).stderr(Stdio::piped()).kill_on_drop(true);
@@ -203,7 +203,7 @@ fn exporting(node: &Node, to: &str, output: Stdio) -> Command {
 async fn archive_goes_through_pipes() {
     let old = Node::start(options("old", &[])).await;
     Raw::connect(old.mqtt(), &Connect::v5("pump").persistent()).await.disconnect().await;
-    let written = exporting(&old, "-", Stdio::piped()).output().await.unwrap();
+    let written = export_command(&old, "-", Stdio::piped()).output().await.unwrap();
     assert!(written.status.success(), "{written:?}");
     let new = Node::start(options("new", &[])).await;
     let mut import = Command::new(binaries::brokerctl());
@@ -217,7 +217,7 @@ async fn archive_goes_through_pipes() {
     drop(reader);
     let full = std::fs::File::options().write(true).open("/dev/full").unwrap();
     for output in [Stdio::from(writer), Stdio::from(full)] {
-        let failed = exporting(&old, "-", output).spawn().unwrap().wait_with_output().await.unwrap();
+        let failed = export_command(&old, "-", output).spawn().unwrap().wait_with_output().await.unwrap();
         assert_eq!(failed.status.code(), Some(1), "{failed:?}");
         assert!(String::from_utf8_lossy(&failed.stderr).contains("cannot write"), "{failed:?}");
     }
@@ -235,7 +235,8 @@ async fn parallel_exports_to_one_file() {
     }
     let directory = tempfile::tempdir().unwrap();
     let path = directory.path().join("archive").display().to_string();
-    let both = [exporting(&node, &path, Stdio::null()).output(), exporting(&node, &path, Stdio::null()).output()];
+    let both =
+        [export_command(&node, &path, Stdio::null()).output(), export_command(&node, &path, Stdio::null()).output()];
     let [one, two] = both;
     let (one, two) = tokio::join!(one, two);
     let mut codes = [one.unwrap().status.code(), two.unwrap().status.code()];
@@ -244,14 +245,18 @@ async fn parallel_exports_to_one_file() {
     let files = || std::fs::read_dir(directory.path()).unwrap().count();
     assert_eq!(files(), 1);
 
-    node.stop(); // the node stops answering, so the export waits
+    node.pause(); // the node stops answering, so the export waits
     let waiting =
-        exporting(&node, &directory.path().join("other").display().to_string(), Stdio::null()).spawn().unwrap();
+        export_command(&node, &directory.path().join("other").display().to_string(), Stdio::null()).spawn().unwrap();
     let pid = rustix::process::Pid::from_raw(waiting.id().unwrap().cast_signed()).unwrap();
-    eventually(SOON, "the export has begun", async || if files() == 2 { Ok(()) } else { Err("no file".to_owned()) })
-        .await;
+    eventually(
+        MAX_WAIT,
+        "the export has begun",
+        async || if files() == 2 { Ok(()) } else { Err("no file".to_owned()) },
+    )
+    .await;
     rustix::process::kill_process(pid, rustix::process::Signal::TERM).unwrap();
     let ended = waiting.wait_with_output().await.unwrap();
-    node.cont();
+    node.resume();
     assert_eq!((ended.status.code(), files()), (Some(1), 1));
 }

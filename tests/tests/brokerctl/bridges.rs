@@ -1,32 +1,32 @@
 //! `bridges rejected`, with a broker that rejects messages.
 
 use serde_json::{Value, json};
-use tests::ctl::Answer;
+use tests::ctl::CtlOutput;
+use tests::mock_broker::{BridgeConn, MockBroker};
 use tests::node::{Node, NodeOptions};
-use tests::other_broker::{OtherBroker, Visit};
 use tests::packet::Connect;
 use tests::raw::Raw;
-use tests::wait::{SOON, eventually};
+use tests::wait::{MAX_WAIT, eventually};
 
 use crate::terminal::on_terminal;
 
 const PAYLOAD_FORMAT_INVALID: u8 = 0x99;
 const ACCEPTED: &str = "a/accepted";
 
-async fn rejected(node: &Node, line: &str) -> Answer {
+async fn rejected(node: &Node, line: &str) -> CtlOutput {
     let words: Vec<_> = ["bridges", "rejected", "cloud"].into_iter().chain(line.split_whitespace()).collect();
     node.ctl().run(&words).await
 }
 
 async fn wait_for_rows(node: &Node, count: usize) -> Vec<Value> {
-    eventually(SOON, "the dead-letter queue has its size", async || {
+    eventually(MAX_WAIT, "the dead-letter queue has its size", async || {
         let listed = rejected(node, "").await;
         listed.json.as_array().filter(|rows| rows.len() == count).cloned().ok_or(listed.stderr)
     })
     .await
 }
 
-async fn reject_others(visit: &mut Visit) {
+async fn reject_others(visit: &mut BridgeConn) {
     while let Some(message) = visit.message().await {
         let [high, low] = message.id.to_be_bytes();
         let code = if message.topic == ACCEPTED { 0 } else { PAYLOAD_FORMAT_INVALID };
@@ -35,8 +35,8 @@ async fn reject_others(visit: &mut Visit) {
 }
 
 /// Starts a node whose dead-letter queue has these messages, and returns their ids.
-async fn node_with(cloud: &OtherBroker, messages: &[(&str, &[u8])]) -> (Node, Visit, Vec<String>) {
-    let options = NodeOptions::alone("n1")
+async fn node_with_dead_letters(cloud: &MockBroker, messages: &[(&str, &[u8])]) -> (Node, BridgeConn, Vec<String>) {
+    let options = NodeOptions::single("n1")
         .set("bridges.cloud.address", &format!("mqtt://{}", cloud.address()))
         .set("bridges.cloud.topic", "['a/#']");
     let node = Node::start(options).await;
@@ -59,8 +59,8 @@ async fn node_with(cloud: &OtherBroker, messages: &[(&str, &[u8])]) -> (Node, Vi
 
 #[tokio::test]
 async fn rejected_messages_are_safe_to_print() {
-    let (cloud, long) = (OtherBroker::start().await, format!("a/{}", "building-7/".repeat(20)));
-    let (node, _visit, ids) = node_with(&cloud, &[("a/text", b"\x1b[2J"), (&long, b"\xff\x00")]).await;
+    let (cloud, long) = (MockBroker::start().await, format!("a/{}", "building-7/".repeat(20)));
+    let (node, _visit, ids) = node_with_dead_letters(&cloud, &[("a/text", b"\x1b[2J"), (&long, b"\xff\x00")]).await;
     let table = on_terminal(&node, "bridges rejected cloud").await;
     assert!(table.lines().all(|line| line.chars().count() <= 80), "{table}");
     assert!(ids.iter().all(|id| table.contains(id)) && table.contains("REASON"), "{table}");
@@ -74,8 +74,9 @@ async fn rejected_messages_are_safe_to_print() {
 
 #[tokio::test]
 async fn retry_and_drop_select_messages() {
-    let cloud = OtherBroker::start().await;
-    let (node, mut visit, ids) = node_with(&cloud, &[("a/1", b"1"), ("a/2", b"2"), ("a/3", b"3"), ("a/4", b"4")]).await;
+    let cloud = MockBroker::start().await;
+    let (node, mut visit, ids) =
+        node_with_dead_letters(&cloud, &[("a/1", b"1"), ("a/2", b"2"), ("a/3", b"3"), ("a/4", b"4")]).await;
     for line in ["drop", "drop --all", "drop --topic a/#", "retry", "retry --topic a/#/b", "show 7"] {
         assert_eq!(rejected(&node, line).await.code, 2, "{line}");
     }
@@ -97,8 +98,8 @@ async fn retry_and_drop_select_messages() {
 
 #[tokio::test]
 async fn long_dead_letter_queue_is_listed_in_pages() {
-    let cloud = OtherBroker::start().await;
-    let (node, _visit, ids) = node_with(&cloud, &vec![("a/1", &b"x"[..]); 1500]).await;
+    let cloud = MockBroker::start().await;
+    let (node, _visit, ids) = node_with_dead_letters(&cloud, &vec![("a/1", &b"x"[..]); 1500]).await;
     assert_eq!(ids.iter().collect::<std::collections::HashSet<_>>().len(), 1500);
     let limited = rejected(&node, "--limit 1200").await;
     assert!(limited.stderr.contains("--limit 0"), "{}", limited.stderr);

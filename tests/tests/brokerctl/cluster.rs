@@ -5,10 +5,10 @@ use tests::cluster::{Cluster, wait_for_states};
 use tests::node::NodeOptions;
 use tests::packet::Connect;
 use tests::raw::Raw;
-use tests::wait::{SOON, eventually};
+use tests::wait::{MAX_WAIT, eventually};
 
 /// One client on n1 and two on n2. Each subscribes to `common` and to its own id.
-async fn populated() -> (Cluster, Vec<Raw>) {
+async fn cluster_with_clients() -> (Cluster, Vec<Raw>) {
     let cluster = Cluster::start(3).await;
     let mut clients = vec![];
     for (id, node) in [("a", 0), ("b", 1), ("c", 1)] {
@@ -33,8 +33,8 @@ fn owned(pairs: &[(&str, &str)]) -> Vec<(String, String)> {
 }
 
 #[tokio::test]
-async fn every_node_gives_the_answer_of_the_cluster() {
-    let (cluster, _clients) = populated().await;
+async fn every_node_answers_for_the_cluster() {
+    let (cluster, _clients) = cluster_with_clients().await;
     let count = json!({"total": 3, "connected": 3, "nodes": {
         "n1": {"total": 1, "connected": 1}, "n2": {"total": 2, "connected": 2}, "n3": {"total": 0, "connected": 0}}});
     for node in &cluster.nodes {
@@ -58,8 +58,8 @@ async fn every_node_gives_the_answer_of_the_cluster() {
 }
 
 #[tokio::test]
-async fn node_narrows_an_answer() {
-    let (cluster, _clients) = populated().await;
+async fn node_flag_limits_the_result() {
+    let (cluster, _clients) = cluster_with_clients().await;
     let ctl = cluster.nodes[0].ctl();
     let clients = ctl.run(&["--node", "n2", "clients", "list"]).await.ok();
     assert_eq!(pairs(&clients, ["clientid", "node"]), owned(&[("b", "n2"), ("c", "n2")]));
@@ -91,19 +91,19 @@ async fn rebalance_keeps_to_chosen_nodes() {
 }
 
 #[tokio::test]
-async fn a_client_is_kicked_wherever_it_is() {
-    let (cluster, mut clients) = populated().await;
+async fn kick_works_across_nodes() {
+    let (cluster, mut clients) = cluster_with_clients().await;
     cluster.nodes[2].ctl().run(&["clients", "kick", "a"]).await.ok();
     assert_eq!(clients[0].expect_close().await, Some(0x98));
 }
 
 #[tokio::test]
 async fn kick_times_out_if_the_node_hangs() {
-    let (cluster, mut clients) = populated().await;
-    cluster.nodes[1].stop();
+    let (cluster, mut clients) = cluster_with_clients().await;
+    cluster.nodes[1].pause();
     let answer = cluster.nodes[0].ctl().run(&["clients", "kick", "b"]).await;
     let other = cluster.nodes[0].ctl().run(&["clients", "kick", "a"]).await;
-    cluster.nodes[1].cont();
+    cluster.nodes[1].resume();
     assert!(answer.code == 3 && answer.stderr.contains("n2"), "{answer:?}");
     assert_eq!(other.json["nodes"], json!(["n1"]), "the client of another node is kicked: {other:?}");
     assert_eq!(clients[0].expect_close().await, Some(0x98));
@@ -111,17 +111,17 @@ async fn kick_times_out_if_the_node_hangs() {
 
 #[tokio::test]
 async fn hanging_member_gives_exit_code_3() {
-    let (cluster, _clients) = populated().await;
-    cluster.nodes[1].stop();
+    let (cluster, _clients) = cluster_with_clients().await;
+    cluster.nodes[1].pause();
     let answer = cluster.nodes[0].ctl().run(&["clients", "list"]).await;
-    cluster.nodes[1].cont();
+    cluster.nodes[1].resume();
     assert_eq!(answer.code, 3, "{}{}", answer.stdout, answer.stderr);
     assert!(answer.stderr.contains("n2"), "the silent one is not named: {}", answer.stderr);
     assert_eq!(pairs(&answer.json, ["clientid", "node"]), owned(&[("a", "n1")]), "the others are listed");
 }
 
 /// Two nodes, of which n2 has just been killed. n1 has lost the link, but considers n2 up for some time.
-async fn just_killed() -> Cluster {
+async fn cluster_after_kill() -> Cluster {
     let slow = |options: NodeOptions| {
         let options = options.set("cluster.gossip_interval", "1s").set("cluster.peer_timeout", "60s");
         options.set("cluster.down_after", "60s")
@@ -129,7 +129,7 @@ async fn just_killed() -> Cluster {
     let mut cluster = Cluster::start_with(2, slow).await;
     cluster.nodes[1].kill9();
     let what = "the link is closed, and n2 is held to be up";
-    eventually(SOON, what, async || {
+    eventually(MAX_WAIT, what, async || {
         let status = cluster.nodes[0].ctl().run(&["cluster", "status"]).await.ok();
         let link = status["links"].as_array().unwrap().iter().find(|link| link["from"] == "n1").cloned();
         let is_open = link.is_none_or(|link| link["is_open"] == true);
@@ -143,7 +143,7 @@ async fn just_killed() -> Cluster {
 
 #[tokio::test]
 async fn unlinked_member_is_reported_missing() {
-    let cluster = just_killed().await;
+    let cluster = cluster_after_kill().await;
     for command in
         [&["clients", "kick", "b"][..], &["clients", "count"], &["auth", "reload"], &["sessions", "show", "b"]]
     {
@@ -154,7 +154,7 @@ async fn unlinked_member_is_reported_missing() {
 
 #[tokio::test]
 async fn rebalance_needs_every_member() {
-    let cluster = just_killed().await;
+    let cluster = cluster_after_kill().await;
     for word in ["plan", "start", "status", "stop"] {
         let answer = cluster.nodes[0].ctl().run(&["rebalance", word]).await;
         assert!(answer.code == 3 && answer.stderr.contains("n2"), "{word}: {answer:?}");
@@ -163,17 +163,17 @@ async fn rebalance_needs_every_member() {
 
 #[tokio::test]
 async fn route_check_needs_every_member() {
-    let (cluster, _clients) = populated().await;
-    cluster.nodes[1].stop();
+    let (cluster, _clients) = cluster_with_clients().await;
+    cluster.nodes[1].pause();
     let answer = cluster.nodes[0].ctl().run(&["routes", "check"]).await;
-    cluster.nodes[1].cont();
+    cluster.nodes[1].resume();
     assert_eq!((answer.code, &answer.json["complete"]), (3, &false.into()), "{}{}", answer.stdout, answer.stderr);
     assert!(answer.stderr.contains("n2"), "the silent one is not named: {}", answer.stderr);
 }
 
 #[tokio::test]
-async fn a_member_that_is_down_is_listed_and_not_asked() {
-    let (mut cluster, _clients) = populated().await;
+async fn down_member_is_listed_but_not_queried() {
+    let (mut cluster, _clients) = cluster_with_clients().await;
     cluster.nodes[1].kill9();
     let first = &cluster.nodes[0];
     wait_for_states(first, &[("n2", "down")]).await;

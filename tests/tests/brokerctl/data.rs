@@ -5,15 +5,15 @@ use std::path::{Path, PathBuf};
 
 use serde_json::{Value, json};
 use tests::cluster::{Cluster, wait_for_states};
-use tests::ctl::Answer;
+use tests::ctl::CtlOutput;
 use tests::node::{Node, NodeOptions};
 use tests::packet::{self, Connect, PublishOut, Version};
 use tests::raw::Raw;
 use tests::read::Packet;
-use tests::wait::{SOON, eventually};
+use tests::wait::{MAX_WAIT, eventually};
 
 fn options(name: &str) -> NodeOptions {
-    NodeOptions::alone(name).set("persistence.backend", "disk")
+    NodeOptions::single(name).set("persistence.backend", "disk")
 }
 
 async fn on_disk(name: &str) -> Node {
@@ -29,18 +29,18 @@ impl Archive {
     fn path(&self) -> PathBuf {
         self.0.path().join("backup.brokerd")
     }
-    async fn of(node: &Node) -> Self {
+    async fn export_from(node: &Node) -> Self {
         let archive = Self::new();
         export(node, &archive.path()).await.ok();
         archive
     }
 }
 
-async fn export(node: &Node, to: &Path) -> Answer {
+async fn export(node: &Node, to: &Path) -> CtlOutput {
     node.ctl().run(&["data", "export", to.to_str().unwrap()]).await
 }
 
-async fn import(node: &Node, from: &Path) -> Answer {
+async fn import(node: &Node, from: &Path) -> CtlOutput {
     node.ctl().run(&["data", "import", from.to_str().unwrap()]).await
 }
 
@@ -48,8 +48,8 @@ fn durable(id: &str) -> Connect {
     Connect::v5(id).persistent()
 }
 
-async fn wait_until_away(node: &Node, id: &str) {
-    eventually(SOON, &format!("{id} is away"), async || {
+async fn wait_until_offline(node: &Node, id: &str) {
+    eventually(MAX_WAIT, &format!("{id} is away"), async || {
         let session = node.ctl().run(&["sessions", "show", id]).await;
         if session.json["connected"] == false { Ok(()) } else { Err(session.stdout) }
     })
@@ -57,11 +57,11 @@ async fn wait_until_away(node: &Node, id: &str) {
 }
 
 /// Creates the session of an offline client, with this many QoS 1 messages in its queue.
-async fn with_queue(node: &Node, id: &str, messages: usize) {
+async fn fill_queue(node: &Node, id: &str, messages: usize) {
     let mut client = Raw::connect(node.mqtt(), &durable(id)).await;
     client.subscribe(id, 2).await;
     client.disconnect().await;
-    wait_until_away(node, id).await;
+    wait_until_offline(node, id).await;
     let mut publisher = Raw::connect(node.mqtt(), &Connect::v5(&format!("to {id}"))).await;
     for number in 0..messages {
         publisher.publish(id, number.to_string().as_bytes(), 1).await;
@@ -75,7 +75,7 @@ async fn assert_is_empty(node: &Node, when: &str) {
 
 /// A client that stops in the middle of its exchanges. Two messages are in flight, one of them released, and one more
 /// is queued. The client's own QoS 2 message is received but not released.
-async fn stop_in_the_middle(node: &Node) {
+async fn interrupt_exchanges(node: &Node) {
     let mut client = Raw::connect(node.mqtt(), &durable("middle")).await;
     client.subscribe("m/+", 2).await;
     client.subscribe("late", 1).await;
@@ -90,8 +90,8 @@ async fn stop_in_the_middle(node: &Node) {
     }
     client.send(&PublishOut::new("once", b"once", 2, 77).encode(Version::V5)).await;
     assert!(matches!(client.expect().await, Packet::Pubrec(77, _)));
-    client.abandon();
-    wait_until_away(node, "middle").await;
+    client.abort();
+    wait_until_offline(node, "middle").await;
     publisher.publish("m/queued", b"m/queued", 1).await;
     publisher.publish_retained("kept/value", b"retained", 1).await;
     publisher.publish("$delayed/5/late", b"late", 1).await;
@@ -100,9 +100,9 @@ async fn stop_in_the_middle(node: &Node) {
 #[tokio::test]
 async fn clients_continue_after_import() {
     let old = on_disk("old").await;
-    stop_in_the_middle(&old).await;
-    with_queue(&old, "plain", 20).await;
-    let archive = Archive::of(&old).await;
+    interrupt_exchanges(&old).await;
+    fill_queue(&old, "plain", 20).await;
+    let archive = Archive::export_from(&old).await;
     drop(old);
     let mut new = on_disk("new").await;
     let imported = import(&new, &archive.path()).await.ok();
@@ -115,7 +115,7 @@ async fn clients_continue_after_import() {
     let retained = watcher.receive().await;
     assert_eq!((retained.text(), retained.retain), ("retained", true));
 
-    let (mut client, connack) = Raw::connect_with_answer(new.mqtt(), &durable("middle")).await;
+    let (mut client, connack) = Raw::connect_with_ack(new.mqtt(), &durable("middle")).await;
     assert!(connack.session_present);
     let sent = client.receive().await;
     assert_eq!((sent.text(), sent.dup), ("m/sent", true));
@@ -124,14 +124,14 @@ async fn clients_continue_after_import() {
     let mut texts = vec![client.receive().await.text().to_owned(), client.receive().await.text().to_owned()];
     texts.sort();
     assert_eq!(texts, ["late", "m/queued"]);
-    client.exchange(PublishOut::new("once", b"once", 2, 77).again()).await;
+    client.publish_packet(PublishOut::new("once", b"once", 2, 77).duplicate()).await;
     watcher.expect_silence().await; // published earlier, on the old node
     watcher.publish("m/new", b"m/new", 2).await;
     assert_eq!(client.receive().await.text(), "m/new");
     client.disconnect().await;
 
     new.restart().await;
-    let (mut client, connack) = Raw::connect_with_answer(new.mqtt(), &durable("plain")).await;
+    let (mut client, connack) = Raw::connect_with_ack(new.mqtt(), &durable("plain")).await;
     assert!(connack.session_present, "what was imported is in the store of the new node");
     for number in 0..20 {
         assert_eq!(client.receive().await.text(), number.to_string());
@@ -142,8 +142,8 @@ async fn clients_continue_after_import() {
 #[tokio::test]
 async fn damaged_archive_changes_nothing() {
     let old = on_disk("old").await;
-    with_queue(&old, "pump", 3).await;
-    let archive = Archive::of(&old).await;
+    fill_queue(&old, "pump", 3).await;
+    let archive = Archive::export_from(&old).await;
     let whole = std::fs::read(archive.path()).unwrap();
     let mut changed = whole.clone();
     *changed.last_mut().unwrap() ^= 1;
@@ -167,16 +167,16 @@ async fn damaged_archive_changes_nothing() {
 }
 
 #[tokio::test]
-async fn an_import_that_was_interrupted_is_finished_at_the_next_start() {
+async fn interrupted_import_resumes_at_start() {
     let old = on_disk("old").await;
-    with_queue(&old, "pump", 3).await;
-    let archive = Archive::of(&old).await;
+    fill_queue(&old, "pump", 3).await;
+    let archive = Archive::export_from(&old).await;
     let mut new = on_disk("new").await;
     // The state after a crash, before or after a part was applied.
     std::fs::copy(archive.path(), new.data_dir().join("import.archive")).unwrap();
     std::fs::write(new.data_dir().join("import.partial"), b"half").unwrap();
     new.restart().await;
-    let (mut client, connack) = Raw::connect_with_answer(new.mqtt(), &durable("pump")).await;
+    let (mut client, connack) = Raw::connect_with_ack(new.mqtt(), &durable("pump")).await;
     assert!(connack.session_present);
     for number in 0..3 {
         assert_eq!(client.receive().await.text(), number.to_string());
@@ -187,11 +187,11 @@ async fn an_import_that_was_interrupted_is_finished_at_the_next_start() {
 }
 
 #[tokio::test]
-async fn only_an_empty_node_with_a_store_and_alone_takes_an_archive() {
+async fn import_needs_empty_standalone_node_with_store() {
     let old = on_disk("old").await;
-    with_queue(&old, "pump", 1).await;
-    let archive = Archive::of(&old).await;
-    let in_memory = Node::start(NodeOptions::alone("memory").set("persistence.backend", "memory")).await;
+    fill_queue(&old, "pump", 1).await;
+    let archive = Archive::export_from(&old).await;
+    let in_memory = Node::start(NodeOptions::single("memory").set("persistence.backend", "memory")).await;
     let cluster = Cluster::start_with(2, |options| options.set("persistence.backend", "disk")).await;
     let other = format!("`{}` is up", cluster.nodes[1].name());
     for (node, why) in [
@@ -207,7 +207,7 @@ async fn only_an_empty_node_with_a_store_and_alone_takes_an_archive() {
 
 #[tokio::test]
 async fn failed_export_leaves_no_file() {
-    let in_memory = Node::start(NodeOptions::alone("memory").set("persistence.backend", "memory")).await;
+    let in_memory = Node::start(NodeOptions::single("memory").set("persistence.backend", "memory")).await;
     let archive = Archive::new();
     let answer = export(&in_memory, &archive.path()).await;
     assert_eq!(answer.code, 1, "{}", answer.stderr);
@@ -226,7 +226,7 @@ async fn one_archive_has_all_nodes() {
     let cluster = Cluster::start_with(2, large).await;
     for (number, node) in cluster.nodes.iter().enumerate() {
         let id = format!("client-{number}");
-        with_queue(node, &id, 2).await;
+        fill_queue(node, &id, 2).await;
         let mut publisher = Raw::connect(node.mqtt(), &Connect::v5("large")).await;
         publisher.publish(&id, &vec![b'x'; 5 << 20], 1).await;
     }
@@ -234,10 +234,10 @@ async fn one_archive_has_all_nodes() {
     let exported = export(&cluster.nodes[0], &archive.path()).await.ok();
     assert_eq!(exported["nodes"], json!(["n1", "n2"]));
     drop(cluster);
-    let new = Node::start(large(NodeOptions::alone("new"))).await;
+    let new = Node::start(large(NodeOptions::single("new"))).await;
     assert_eq!(import(&new, &archive.path()).await.ok()["sessions"], 2);
     for number in 0..2 {
-        let (mut client, connack) = Raw::connect_with_answer(new.mqtt(), &durable(&format!("client-{number}"))).await;
+        let (mut client, connack) = Raw::connect_with_ack(new.mqtt(), &durable(&format!("client-{number}"))).await;
         assert!(connack.session_present);
         let sizes = [client.receive().await, client.receive().await, client.receive().await];
         assert_eq!(sizes.map(|publish| publish.payload.len()), [1, 1, 5 << 20]);
@@ -261,7 +261,7 @@ async fn export_without_down_member_needs_a_flag() {
 }
 
 #[tokio::test]
-async fn a_file_that_is_not_there_is_said() {
+async fn missing_archive_is_reported() {
     let node = on_disk("n1").await;
     let answer = import(&node, Path::new("/nowhere/backup.brokerd")).await;
     assert_eq!((answer.code, &answer.json), (1, &Value::Null));

@@ -5,14 +5,14 @@ use tests::cluster::Cluster;
 use tests::node::{Node, NodeOptions};
 use tests::packet::Connect;
 use tests::raw::Raw;
-use tests::wait::{SOON, eventually};
+use tests::wait::{MAX_WAIT, eventually};
 
 fn lines(out: &str) -> Vec<&str> {
     out.lines().collect()
 }
 
 #[tokio::test]
-async fn who_has_most_messages_waiting_is_found_in_the_whole_cluster() {
+async fn sort_and_filter_span_the_cluster() {
     let cluster = Cluster::start(2).await;
     for number in 0..6 {
         let mut client =
@@ -23,7 +23,7 @@ async fn who_has_most_messages_waiting_is_found_in_the_whole_cluster() {
         client.disconnect().await;
     }
     let ctl = cluster.nodes[1].ctl();
-    eventually(SOON, "all are away", async || {
+    eventually(MAX_WAIT, "all are away", async || {
         let away = ctl.run(&["clients", "list", "--filter", "connected=false"]).await.ok();
         if away.as_array().unwrap().len() == 6 { Ok(()) } else { Err(away.to_string()) }
     })
@@ -45,7 +45,7 @@ async fn who_has_most_messages_waiting_is_found_in_the_whole_cluster() {
 }
 
 #[tokio::test]
-async fn a_client_is_subscribed_and_unsubscribed_on_whatever_node() {
+async fn subscriptions_are_edited_across_nodes() {
     let cluster = Cluster::start(2).await;
     let mut client = Raw::connect(cluster.nodes[1].mqtt(), &Connect::v5("pump")).await;
     let ctl = cluster.nodes[0].ctl();
@@ -67,8 +67,8 @@ async fn a_client_is_subscribed_and_unsubscribed_on_whatever_node() {
 }
 
 #[tokio::test]
-async fn an_exclusive_subscription_is_taken_from_who_has_it() {
-    let node = Node::start(NodeOptions::alone("n1").set("mqtt.exclusive_subscription", "true")).await;
+async fn exclusive_delete_frees_the_topic() {
+    let node = Node::start(NodeOptions::single("n1").set("mqtt.exclusive_subscription", "true")).await;
     let mut holder = Raw::connect(node.mqtt(), &Connect::v5("holder")).await;
     holder.subscribe("$exclusive/door", 1).await;
     holder.subscribe("window", 1).await;
@@ -84,8 +84,8 @@ async fn an_exclusive_subscription_is_taken_from_who_has_it() {
 }
 
 #[tokio::test]
-async fn pages_of_retained_topics_join_up() {
-    let node = Node::start(NodeOptions::alone("n1")).await;
+async fn pagination_covers_all_retained_topics() {
+    let node = Node::start(NodeOptions::single("n1")).await;
     let mut publisher = Raw::connect(node.mqtt(), &Connect::v5("publisher")).await;
     for topic in ["a", "a/b", "a!c", "b", "c"] {
         publisher.publish_retained(topic, b"x", 1).await;
@@ -101,8 +101,8 @@ async fn pages_of_retained_topics_join_up() {
 }
 
 #[tokio::test]
-async fn a_listener_is_disabled_and_enabled_until_the_node_restarts() {
-    let node = Node::start(NodeOptions::alone("n1")).await;
+async fn listener_can_be_disabled_and_enabled() {
+    let node = Node::start(NodeOptions::single("n1")).await;
     for (arguments, running) in [
         (&["listeners", "disable", "tcp:default"][..], false),
         (&["listeners", "enable", "tcp:default"], true),

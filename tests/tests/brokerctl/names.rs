@@ -1,12 +1,12 @@
 //! A name that does not exist is an error with exit code 4, and a change says what it has changed.
 
 use tests::cluster::Cluster;
-use tests::ctl::Answer;
+use tests::ctl::CtlOutput;
 use tests::node::{Node, NodeOptions};
 use tests::packet::Connect;
 use tests::raw::Raw;
 
-async fn table(node: &Node, line: &str) -> Answer {
+async fn table(node: &Node, line: &str) -> CtlOutput {
     node.ctl().table(&line.split(' ').collect::<Vec<_>>()).await
 }
 
@@ -103,7 +103,7 @@ async fn unknown_names_give_exit_code_4() {
     let _pump = Raw::connect(node.mqtt(), &Connect::v5("pump")).await;
     let mut wrong = Vec::new();
     for line in COMMANDS.lines() {
-        let Answer { code, stdout, stderr, .. } = table(node, &line.replace("DIR", &path)).await;
+        let CtlOutput { code, stdout, stderr, .. } = table(node, &line.replace("DIR", &path)).await;
         if code != 4 || !stderr.contains("nosuch") || stderr.contains("did you mean") {
             wrong.push(format!("{line}: {code}: {stdout}{stderr}"));
         }
@@ -113,8 +113,8 @@ async fn unknown_names_give_exit_code_4() {
 }
 
 #[tokio::test]
-async fn mistyped_group_gets_a_guess_and_real_ones_work() {
-    let node = Node::start(with_users(NodeOptions::alone("n1")).set("listeners.tcp.default.tenant", "acme")).await;
+async fn mistyped_group_gets_a_suggestion() {
+    let node = Node::start(with_users(NodeOptions::single("n1")).set("listeners.tcp.default.tenant", "acme")).await;
     assert_eq!(table(&node, "groups set sensors").await.stdout, "n1: group sensors has no rules now\n");
     let typo = table(&node, "users add ann --group sensros").await.stderr;
     assert_eq!(typo, "brokerctl: there is no group `sensros`: did you mean `sensors`?\n");

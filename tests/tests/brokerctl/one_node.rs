@@ -5,15 +5,15 @@ use tests::ctl::Ctl;
 use tests::node::{Node, NodeOptions};
 use tests::packet::Connect;
 use tests::raw::Raw;
-use tests::wait::{SOON, eventually};
+use tests::wait::{MAX_WAIT, eventually};
 
 async fn node() -> Node {
-    Node::start(NodeOptions::alone("n1")).await
+    Node::start(NodeOptions::single("n1")).await
 }
 
 /// Repeats the command until it returns `expected`, because the broker may not have noticed a closed connection yet.
 async fn assert_becomes(node: &Node, arguments: &[&str], expected: &Value) {
-    eventually(SOON, &format!("{arguments:?} is {expected}"), async || {
+    eventually(MAX_WAIT, &format!("{arguments:?} is {expected}"), async || {
         let answer = node.ctl().run(arguments).await.ok();
         if answer == *expected { Ok(()) } else { Err(answer.to_string()) }
     })
@@ -28,7 +28,7 @@ fn column<'a>(rows: &'a Value, key: &str) -> Vec<&'a str> {
 }
 
 #[tokio::test]
-async fn status_names_the_node_and_says_it_is_started() {
+async fn status_shows_name_and_state() {
     let node = node().await;
     let answer = node.ctl().run(&["status"]).await.ok();
     assert_eq!(answer["node"], "n1");
@@ -39,7 +39,7 @@ async fn status_names_the_node_and_says_it_is_started() {
 }
 
 #[tokio::test]
-async fn clients_are_counted_connected_and_kept() {
+async fn client_count_includes_offline_sessions() {
     let node = node().await;
     assert_becomes(
         &node,
@@ -85,7 +85,7 @@ async fn clients_are_listed_and_shown() {
 }
 
 #[tokio::test]
-async fn a_kicked_client_is_closed_and_in_5_told_so() {
+async fn kicked_client_gets_disconnect() {
     let node = node().await;
     let mut client = Raw::connect(node.mqtt(), &Connect::v5("kicked")).await;
     node.ctl().run(&["clients", "kick", "kicked"]).await.ok();
@@ -127,7 +127,7 @@ async fn long_list_is_complete_up_to_limit() {
 }
 
 #[tokio::test]
-async fn listeners_tell_the_real_port_and_its_connections() {
+async fn listeners_show_real_port_and_connections() {
     let node = node().await;
     let _client = Raw::connect(node.mqtt(), &Connect::v5("one")).await;
     let listeners = node.ctl().run(&["listeners"]).await.ok();
@@ -144,7 +144,7 @@ async fn metrics_and_stats_are_names_and_numbers() {
     client.subscribe("counted", 1).await;
     client.publish("counted", b"x", 1).await;
     client.receive().await;
-    client.fence().await;
+    client.ping().await;
     let metrics = node.ctl().run(&["broker", "metrics"]).await.ok();
     for (name, value) in [
         ("messages.qos1.received", 1),
@@ -162,7 +162,7 @@ async fn metrics_and_stats_are_names_and_numbers() {
 }
 
 #[tokio::test]
-async fn what_a_node_logs_is_changed_while_it_runs() {
+async fn log_level_changes_at_run_time() {
     let node = node().await;
     let set = node.ctl().run(&["log", "set-level", "warn,brokerd=debug"]).await.ok();
     assert!(set["n1"].as_str().unwrap().contains("brokerd=debug"), "{set}");
@@ -174,7 +174,7 @@ async fn what_a_node_logs_is_changed_while_it_runs() {
 }
 
 #[tokio::test]
-async fn emqx_logs_are_one_log() {
+async fn emqx_log_commands_are_refused() {
     let node = node().await;
     for words in [["log", "outputs", "list"].as_slice(), &["log", "handlers", "stop", "default"]] {
         let refused = node.ctl().run(words).await;
@@ -184,7 +184,7 @@ async fn emqx_logs_are_one_log() {
 }
 
 #[tokio::test]
-async fn a_node_without_a_secret_is_a_cluster_of_itself() {
+async fn node_without_secret_is_standalone() {
     let node = node().await;
     let status = node.ctl().run(&["cluster", "status"]).await.ok();
     assert_eq!(column(&status["nodes"], "name"), ["n1"]);
@@ -208,7 +208,7 @@ async fn a_generation_rises_at_every_start() {
 }
 
 #[tokio::test]
-async fn what_is_not_there_is_4() {
+async fn missing_object_gives_exit_code_4() {
     let node = node().await;
     for arguments in [
         &["clients", "show", "nobody"][..],
@@ -223,9 +223,9 @@ async fn what_is_not_there_is_4() {
 }
 
 #[tokio::test]
-async fn a_broker_that_is_not_there_is_6() {
+async fn unreachable_broker_gives_exit_code_6() {
     for endpoint in ["unix:/nonexistent/admin.sock", "127.0.0.1:1"] {
-        let answer = Ctl::at(endpoint).run(&["status"]).await;
+        let answer = Ctl::new(endpoint).run(&["status"]).await;
         assert_eq!(answer.code, 6, "{endpoint}: {}", answer.stderr);
         assert!(answer.stderr.contains(endpoint), "{endpoint} is not named: {}", answer.stderr);
     }
@@ -234,7 +234,7 @@ async fn a_broker_that_is_not_there_is_6() {
 #[tokio::test]
 async fn global_flags_work_before_and_after_the_subcommand() {
     let node = node().await;
-    let after = Ctl::at("unix:/nonexistent").run(&["status", "--endpoint"]).await;
+    let after = Ctl::new("unix:/nonexistent").run(&["status", "--endpoint"]).await;
     assert_eq!(after.code, 2, "an incomplete flag is a mistake of usage: {}", after.stderr);
     let endpoint = format!("unix:{}", node.admin_socket().display());
     let mut command = tokio::process::Command::new(tests::binaries::brokerctl());
@@ -253,10 +253,10 @@ async fn the_endpoint_comes_from_the_environment_too() {
 }
 
 #[tokio::test]
-async fn keygen_prints_a_new_secret_and_asks_no_broker() {
+async fn keygen_works_without_a_broker() {
     let mut secrets = vec![];
     for _ in 0..2 {
-        let answer = Ctl::at("unix:/nonexistent").table(&["cluster", "keygen"]).await;
+        let answer = Ctl::new("unix:/nonexistent").table(&["cluster", "keygen"]).await;
         assert_eq!(answer.code, 0, "{}", answer.stderr);
         assert!(answer.stdout.trim().len() >= 32, "{}", answer.stdout);
         secrets.push(answer.stdout);
@@ -265,7 +265,7 @@ async fn keygen_prints_a_new_secret_and_asks_no_broker() {
 }
 
 #[tokio::test]
-async fn the_admin_socket_is_for_its_owner_alone() {
+async fn admin_socket_is_owner_only() {
     use std::os::unix::fs::PermissionsExt;
     let node = node().await;
     let mode = std::fs::metadata(node.admin_socket()).unwrap().permissions().mode();

@@ -4,11 +4,11 @@ use std::collections::BTreeSet;
 use std::net::SocketAddr;
 
 use serde_json::Value;
-use tests::cluster::{Cluster, MEMBERSHIP};
+use tests::cluster::{CONVERGE_TIMEOUT, Cluster};
 use tests::node::{Node, NodeOptions};
 use tests::packet::{Connect, Will};
 use tests::raw::Raw;
-use tests::wait::{SOON, eventually};
+use tests::wait::{MAX_WAIT, eventually};
 use tests::webhook::Recorder;
 
 const DEVICES: usize = 12;
@@ -28,15 +28,15 @@ fn production(options: NodeOptions, webhook: SocketAddr) -> NodeOptions {
 }
 
 async fn connect(node: &Node, id: &str) -> Raw {
-    Raw::connect(node.mqtt(), &Connect::v5(id).persistent()).await.patient(MEMBERSHIP)
+    Raw::connect(node.mqtt(), &Connect::v5(id).persistent()).await.timeout(CONVERGE_TIMEOUT)
 }
 
 async fn run(node: &Node, words: &[&str]) -> Value {
     node.ctl().run(words).await.ok()
 }
 
-async fn has_dead_letter(node: &Node) {
-    eventually(SOON, "the dead-letter queue has its message", async || {
+async fn wait_for_dead_letter(node: &Node) {
+    eventually(MAX_WAIT, "the dead-letter queue has its message", async || {
         let letters = node.ctl().run(&["bridges", "rejected", "shop"]).await.stdout;
         if letters.contains("orders/bad") { Ok(()) } else { Err(letters) }
     })
@@ -49,7 +49,7 @@ struct Backup {
 }
 
 impl Backup {
-    async fn of(node: &Node) -> Self {
+    async fn export_from(node: &Node) -> Self {
         let directory = tempfile::tempdir().unwrap();
         let path = directory.path().join("backup").display().to_string();
         run(node, &["data", "export", &path]).await;
@@ -57,9 +57,9 @@ impl Backup {
     }
 
     /// Has connected devices with wills, offline applications, and a webhook that is down.
-    async fn of_site() -> Self {
+    async fn sample_site() -> Self {
         let webhook = Recorder::start(|request| if request.messages.is_empty() { 200 } else { 503 }).await;
-        let old = Node::start(production(NodeOptions::alone("old"), webhook.address())).await;
+        let old = Node::start(production(NodeOptions::single("old"), webhook.address())).await;
         let mut devices = Vec::new();
         for number in 0..DEVICES {
             let will = Will::new("state/will", &format!("will device{number}"));
@@ -72,20 +72,20 @@ impl Backup {
             application.disconnect().await;
         }
         devices[0].publish("orders/bad", b"bad", 1).await;
-        eventually(SOON, "the message is skipped", async || {
+        eventually(MAX_WAIT, "the message is skipped", async || {
             let skipped = old.ctl().run(&["bridges", "skip", "shop"]).await;
             if skipped.code == 0 { Ok(()) } else { Err(skipped.stderr) }
         })
         .await;
-        has_dead_letter(&old).await;
+        wait_for_dead_letter(&old).await;
         devices[0].publish("orders/1", b"waiting order", 1).await;
         devices[0].publish_retained("setting", b"retained", 1).await;
         devices[0].publish("$delayed/2/due", b"delayed order", 1).await;
-        Self::of(&old).await
+        Self::export_from(&old).await
     }
 }
 
-async fn assert_site_is_back(node: &Node, webhook: &mut Recorder) {
+async fn assert_site_restored(node: &Node, webhook: &mut Recorder) {
     let of_device = |number| ["will", "left"].map(|what| format!("{what} device{number}"));
     for number in 0..APPLICATIONS {
         let mut application = connect(node, &format!("application{number}")).await;
@@ -98,7 +98,7 @@ async fn assert_site_is_back(node: &Node, webhook: &mut Recorder) {
     while !(bodies.contains("waiting order") && bodies.contains("delayed order")) {
         bodies += webhook.next().await.text();
     }
-    has_dead_letter(node).await;
+    wait_for_dead_letter(node).await;
     let mut reader = connect(node, "reader").await;
     reader.subscribe("setting", 1).await;
     assert_eq!(reader.receive().await.text(), "retained");
@@ -106,7 +106,7 @@ async fn assert_site_is_back(node: &Node, webhook: &mut Recorder) {
 
 #[tokio::test]
 async fn import_needs_no_other_configuration_and_no_restart() {
-    let (backup, mut webhook) = (Backup::of_site().await, Recorder::start(|_| 200).await);
+    let (backup, mut webhook) = (Backup::sample_site().await, Recorder::start(|_| 200).await);
     let first = Node::start(production(NodeOptions::clustered("n1", &[]), webhook.address())).await;
     let imported = run(&first, &["data", "import", &backup.path]).await;
     let listed = run(&first, &["sessions", "list"]).await.as_array().unwrap().len();
@@ -120,13 +120,13 @@ async fn import_needs_no_other_configuration_and_no_restart() {
     let second = Node::start(production(NodeOptions::clustered("n2", &[first.cluster()]), webhook.address())).await;
     let cluster = Cluster { nodes: vec![first, second] };
     cluster.wait_until_all_up().await;
-    assert_site_is_back(&cluster.nodes[1], &mut webhook).await;
+    assert_site_restored(&cluster.nodes[1], &mut webhook).await;
 }
 
 /// The node has run before, so its bridges have sessions, as after a crash during an import.
 #[tokio::test]
 async fn restore_flag_imports_before_the_listeners_open() {
-    let (backup, mut webhook) = (Backup::of_site().await, Recorder::start(|_| 200).await);
+    let (backup, mut webhook) = (Backup::sample_site().await, Recorder::start(|_| 200).await);
     let mut node = Node::start(production(NodeOptions::clustered("n1", &[]), webhook.address())).await;
     let refusal = |node: &Node, path: &str| {
         let output = node.run_with(&["--restore", path]);
@@ -140,14 +140,14 @@ async fn restore_flag_imports_before_the_listeners_open() {
     assert!(refusal(&node, &truncated).contains("is truncated"));
     assert!(node.run_with(&["--restore", &backup.path]).status.success());
     node.restart().await;
-    assert_site_is_back(&node, &mut webhook).await;
+    assert_site_restored(&node, &mut webhook).await;
     node.kill9();
     assert!(refusal(&node, &backup.path).contains("is not empty"));
 }
 
 #[tokio::test]
-async fn clients_that_reconnect_before_the_import_get_their_allowed_messages() {
-    let options = |name| NodeOptions::alone(name).set("persistence.backend", "disk");
+async fn early_clients_get_allowed_archived_messages() {
+    let options = |name| NodeOptions::single(name).set("persistence.backend", "disk");
     let old = Node::start(options("old")).await;
     for id in ["online", "offline", "clean"] {
         let mut client = connect(&old, id).await;
@@ -159,7 +159,7 @@ async fn clients_that_reconnect_before_the_import_get_their_allowed_messages() {
     publisher.publish("secret", b"secret", 1).await;
     publisher.publish("open", b"archived", 1).await;
     publisher.publish_retained("setting", b"archived", 1).await;
-    let backup = Backup::of(&old).await;
+    let backup = Backup::export_from(&old).await;
 
     let acl = format!("{}.acl", backup.path);
     std::fs::write(&acl, "deny all all secret\nallow all all open\nallow all all setting\n").unwrap();
@@ -195,21 +195,22 @@ async fn restored(options: NodeOptions, backup: &Backup) -> Node {
 }
 
 #[tokio::test]
-async fn archived_will_reaches_a_bridge_that_is_newer_than_the_archive() {
-    let old = Node::start(NodeOptions::alone("old").set("persistence.backend", "disk")).await;
+async fn archived_will_reaches_a_new_bridge() {
+    let old = Node::start(NodeOptions::single("old").set("persistence.backend", "disk")).await;
     let _device = Raw::connect(old.mqtt(), &Connect::v5("device").persistent().will(Will::new("due", "gone"))).await;
-    let (backup, mut webhook) = (Backup::of(&old).await, Recorder::start(|_| 200).await);
-    let _node = restored(production(NodeOptions::alone("n1"), webhook.address()), &backup).await;
+    let (backup, mut webhook) = (Backup::export_from(&old).await, Recorder::start(|_| 200).await);
+    let _node = restored(production(NodeOptions::single("n1"), webhook.address()), &backup).await;
     while !webhook.next().await.text().contains("gone") {}
 }
 
 #[tokio::test]
-async fn restore_behind_a_running_node_raises_an_alarm() {
+async fn late_restore_raises_an_alarm() {
     let on_disk = |options: NodeOptions| options.set("persistence.backend", "disk");
-    let old = Node::start(on_disk(NodeOptions::alone("old"))).await;
+    let old = Node::start(on_disk(NodeOptions::single("old"))).await;
     connect(&old, "device").await.subscribe("a", 1).await;
     connect(&old, "writer").await.publish("a", b"", 1).await;
-    let (backup, early) = (Backup::of(&old).await, Node::start(on_disk(NodeOptions::clustered("n2", &[]))).await);
+    let (backup, early) =
+        (Backup::export_from(&old).await, Node::start(on_disk(NodeOptions::clustered("n2", &[]))).await);
     let _device = connect(&early, "device").await;
     let node = restored(on_disk(NodeOptions::clustered("n1", &[early.cluster()])), &backup).await;
     let alarms = node.ctl().run(&["alarms", "list"]).await.stdout;

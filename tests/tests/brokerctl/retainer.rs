@@ -23,8 +23,8 @@ async fn info(node: &Node) -> Value {
 }
 
 #[tokio::test]
-async fn what_is_retained_is_counted_and_listed_by_filter() {
-    let node = Node::start(NodeOptions::alone("n1").set("persistence.max_retained", "4")).await;
+async fn retained_messages_are_counted_and_filtered() {
+    let node = Node::start(NodeOptions::single("n1").set("persistence.max_retained", "4")).await;
     retain(&node, &["a/1", "a/2", "b", "$own/c", "refused"]).await;
     let info = info(&node).await;
     assert_eq!(
@@ -44,7 +44,7 @@ async fn what_is_retained_is_counted_and_listed_by_filter() {
 
 #[tokio::test]
 async fn a_list_of_many_topics_is_complete() {
-    let node = Node::start(NodeOptions::alone("n1")).await;
+    let node = Node::start(NodeOptions::single("n1")).await;
     let names: Vec<String> = (0..1200).map(|number| format!("t/{number:04}")).collect();
     let names: Vec<&str> = names.iter().map(String::as_str).collect();
     retain(&node, &names).await;
@@ -57,7 +57,7 @@ async fn a_list_of_many_topics_is_complete() {
 
 #[tokio::test]
 async fn cleaned_messages_stay_deleted_after_kill() {
-    let mut node = Node::start(NodeOptions::alone("n1").set("persistence.backend", "disk")).await;
+    let mut node = Node::start(NodeOptions::single("n1").set("persistence.backend", "disk")).await;
     retain(&node, &["a/1", "a/2", "b"]).await;
     let cleaned = node.ctl().run(&["retainer", "clean", "a/#"]).await.ok();
     assert_eq!(cleaned["removed"], 2);
@@ -89,7 +89,7 @@ async fn every_node_is_cleaned() {
 
 #[tokio::test]
 async fn show_prints_json_text_and_binary_data() {
-    let node = Node::start(NodeOptions::alone("n1")).await;
+    let node = Node::start(NodeOptions::single("n1")).await;
     let mut publisher = Raw::connect(node.mqtt(), &Connect::v5("publisher")).await;
     publisher.publish_retained("json", br#"{"on":true}"#, 1).await;
     publisher.publish_retained("binary", b"\x1b[2J\xff", 1).await;

@@ -6,9 +6,9 @@ use tests::ctl::Ctl;
 use tests::node::{Node, NodeOptions};
 use tests::packet::Connect;
 use tests::raw::Raw;
-use tests::wait::{SOON, eventually};
+use tests::wait::{MAX_WAIT, eventually};
 
-const HOT: &str = "SELECT payload.temp AS temp, clientid FROM \"sensors/#\" WHERE payload.temp > 30";
+const HOT_RULE: &str = "SELECT payload.temp AS temp, clientid FROM \"sensors/#\" WHERE payload.temp > 30";
 
 struct Files(TempDir);
 
@@ -17,21 +17,21 @@ impl Files {
         Self(tempfile::tempdir().unwrap())
     }
 
-    fn with(&self, name: &str, text: &str) -> String {
+    fn write(&self, name: &str, text: &str) -> String {
         let path = self.0.path().join(name);
         std::fs::write(&path, text).unwrap();
         path.display().to_string()
     }
 
     fn no_broker(&self) -> Ctl {
-        Ctl::at(&format!("unix:{}/none.sock", self.0.path().display()))
+        Ctl::new(&format!("unix:{}/none.sock", self.0.path().display()))
     }
 }
 
 #[tokio::test]
 async fn test_shows_rows_reasons_and_errors_without_a_broker() {
     let files = Files::new();
-    let (ctl, hot) = (files.no_broker(), files.with("hot.sql", HOT));
+    let (ctl, hot) = (files.no_broker(), files.write("hot.sql", HOT_RULE));
     let test = async |payload: &str| {
         let action = "republish:alerts/${clientid}";
         ctl.table(&["rules", "test", &hot, "--topic", "sensors/7", "--payload", payload, "--action", action]).await
@@ -44,14 +44,14 @@ async fn test_shows_rows_reasons_and_errors_without_a_broker() {
     let junk = test("junk").await;
     assert!(junk.code == 1 && junk.stdout.contains("cannot read the payload"), "{junk:?}");
 
-    let copy = files.with("copy.json", r#"{"sql": "SELECT * FROM \"t\"", "actions": [{"function": "console"}]}"#);
+    let copy = files.write("copy.json", r#"{"sql": "SELECT * FROM \"t\"", "actions": [{"function": "console"}]}"#);
     let words = ["rules", "test", &copy, "--topic", "t", "--payload", "\u{1b}[2J\u{9b}", "--action", "republish:u"];
     let shown = ctl.table(&words).await;
     assert!(shown.code == 0 && !shown.stdout.contains(['\u{1b}', '\u{9b}']), "{shown:?}");
 }
 
 #[tokio::test]
-async fn test_refuses_mistakes_with_their_place() {
+async fn test_reports_errors_with_location() {
     let files = Files::new();
     for (name, text, why) in [
         ("a.sql", "SELECT FROM", "sql: line 1, column"),
@@ -62,7 +62,7 @@ async fn test_refuses_mistakes_with_their_place() {
         ("f.toml", "rules = { a = 1 }", "is no section"),
         ("g.toml", "bridges.x = 1\nrules.a.sql = 'SELECT * FROM \"t\"'", "bridges.x.address"),
     ] {
-        let refused = files.no_broker().run(&["rules", "test", &files.with(name, text), "--topic", "t"]).await;
+        let refused = files.no_broker().run(&["rules", "test", &files.write(name, text), "--topic", "t"]).await;
         assert!(refused.code == 2 && refused.stderr.contains(why) && refused.stderr.contains(name), "{refused:?}");
     }
 }
@@ -83,7 +83,7 @@ actions = ["http:chat"]
 sql = 'SELECT topic FROM "t"'
 actions = ["kafka:log"]
 "#;
-    let (ctl, file) = (files.no_broker(), files.with("brokerd.toml", text));
+    let (ctl, file) = (files.no_broker(), files.write("brokerd.toml", text));
     let event = ["--event", "client.disconnected", "--clientid", "pump", "--context", r#"{"reason": "kicked"}"#];
     let tested = ctl.run(&[&["rules", "test", &file, "--rule", "offline"], &event[..]].concat()).await.ok();
     assert_eq!(tested[0]["outputs"][0]["payload"], r#"{"text": "pump is offline: kicked"}"#);
@@ -95,12 +95,12 @@ actions = ["kafka:log"]
 
 #[tokio::test]
 async fn try_shows_samples_and_sends_nothing() {
-    let (node, files) = (Node::start(NodeOptions::alone("n1")).await, Files::new());
-    let (ctl, hot) = (node.ctl(), files.with("hot.sql", HOT));
+    let (node, files) = (Node::start(NodeOptions::single("n1")).await, Files::new());
+    let (ctl, hot) = (node.ctl(), files.write("hot.sql", HOT_RULE));
     let mut client = Raw::connect(node.mqtt(), &Connect::v5("pump")).await;
     client.subscribe("alerts", 1).await;
     // The test cannot see when a trial begins, so it publishes all the time, and tries until a trial has seen that.
-    let tried = eventually(3 * SOON, "a trial with samples", async || {
+    let tried = eventually(3 * MAX_WAIT, "a trial with samples", async || {
         let words = ["rules", "try", &hot, "--for", "500ms", "--action", "republish:alerts"];
         let mut trying = std::pin::pin!(ctl.run(&words));
         loop {
@@ -121,8 +121,8 @@ async fn try_shows_samples_and_sends_nothing() {
 
 #[tokio::test]
 async fn changes_are_checked_and_audited() {
-    let (node, files) = (Node::start(NodeOptions::alone("n1")).await, Files::new());
-    let (ctl, hot) = (node.ctl(), files.with("hot.sql", HOT));
+    let (node, files) = (Node::start(NodeOptions::single("n1")).await, Files::new());
+    let (ctl, hot) = (node.ctl(), files.write("hot.sql", HOT_RULE));
     ctl.run(&["rules", "add", &hot, "--on-error", "errors"]).await.ok();
     assert_eq!(ctl.run(&["rules", "add", &hot]).await.code, 1);
     assert_eq!(ctl.run(&["rules", "update", "hot", "--sql", "SELECT"]).await.code, 2);
@@ -130,12 +130,12 @@ async fn changes_are_checked_and_audited() {
 
     Raw::connect(node.mqtt(), &Connect::v5("pump")).await.publish("sensors/7", b"junk", 1).await;
     let shown = ctl.table(&["rules", "show", "hot"]).await.stdout;
-    assert!(shown.contains(HOT) && shown.contains("n1 sensors/7: "), "{shown}");
+    assert!(shown.contains(HOT_RULE) && shown.contains("n1 sensors/7: "), "{shown}");
     let listed = ctl.table(&["rules", "list"]).await.stdout;
     let row: Vec<_> = listed.lines().nth(1).unwrap().split_whitespace().collect();
     assert_eq!(row, ["hot", "running", "cluster", "1", "0", "1", "sensors/#"]);
 
-    ctl.run(&["rules", "update", &files.with("all.toml", "rules.hot.sql = 'SELECT * FROM \"t\"'")]).await.ok();
+    ctl.run(&["rules", "update", &files.write("all.toml", "rules.hot.sql = 'SELECT * FROM \"t\"'")]).await.ok();
     assert_eq!(ctl.run(&["rules", "show", "hot"]).await.ok()["on_error"], json!(null), "a section is a whole rule");
 
     let audit = ctl.run(&["audit", "list", "--since", "1h", "--sort", "at"]).await.ok();

@@ -5,26 +5,26 @@ use tests::cluster::Cluster;
 use tests::node::{Node, NodeOptions};
 use tests::packet::Connect;
 use tests::raw::Raw;
-use tests::wait::{SOON, eventually};
+use tests::wait::{MAX_WAIT, eventually};
 
 async fn on_disk() -> Node {
-    Node::start(NodeOptions::alone("n1").set("persistence.backend", "disk")).await
+    Node::start(NodeOptions::single("n1").set("persistence.backend", "disk")).await
 }
 
 /// The session of a client that subscribed to its own id and disconnected.
-async fn away(node: &Node, id: &str) {
+async fn offline_session(node: &Node, id: &str) {
     let mut client = Raw::connect(node.mqtt(), &Connect::v5(id).persistent()).await;
     client.subscribe(id, 2).await;
     client.disconnect().await;
 }
 
-async fn shown(node: &Node, id: &str) -> Value {
+async fn show_session(node: &Node, id: &str) -> Value {
     node.ctl().run(&["sessions", "show", id]).await.ok()
 }
 
-async fn wait_until_away(node: &Node, id: &str) {
-    eventually(SOON, &format!("{id} is away"), async || {
-        let session = shown(node, id).await;
+async fn wait_until_offline(node: &Node, id: &str) {
+    eventually(MAX_WAIT, &format!("{id} is away"), async || {
+        let session = show_session(node, id).await;
         if session["connected"] == false { Ok(()) } else { Err(session.to_string()) }
     })
     .await;
@@ -33,14 +33,14 @@ async fn wait_until_away(node: &Node, id: &str) {
 #[tokio::test]
 async fn shown_session_survives_restart() {
     let mut node = on_disk().await;
-    away(&node, "pump").await;
-    wait_until_away(&node, "pump").await;
+    offline_session(&node, "pump").await;
+    wait_until_offline(&node, "pump").await;
     let mut publisher = Raw::connect(node.mqtt(), &Connect::v5("publisher")).await;
     for _ in 0..3 {
         publisher.publish("pump", b"0123456789", 1).await;
     }
     let claims = async |node: &Node, when: &str| {
-        let session = shown(node, "pump").await;
+        let session = show_session(node, "pump").await;
         for (key, value) in [
             ("clientid", json!("pump")),
             ("node", json!("n1")),
@@ -69,7 +69,7 @@ async fn shown_session_survives_restart() {
 async fn temporary_session_is_in_memory() {
     let node = on_disk().await;
     let _client = Raw::connect(node.mqtt(), &Connect::v5("brief")).await;
-    let session = shown(&node, "brief").await;
+    let session = show_session(&node, "brief").await;
     assert_eq!((&session["kept"], &session["connected"]), (&json!("memory"), &json!(true)));
     assert_eq!((&session["expires_in"], &session["disconnected_at"]), (&Value::Null, &Value::Null));
 }
@@ -77,12 +77,12 @@ async fn temporary_session_is_in_memory() {
 #[tokio::test]
 async fn deleted_session_leaves_the_store() {
     let mut node = on_disk().await;
-    away(&node, "away").await;
-    wait_until_away(&node, "away").await;
+    offline_session(&node, "away").await;
+    wait_until_offline(&node, "away").await;
     let connect = Connect::v5("here").persistent();
     let mut here = Raw::connect(node.mqtt(), &connect).await;
     here.subscribe("a/#", 1).await;
-    away(&node, "stays").await;
+    offline_session(&node, "stays").await;
     for id in ["away", "here"] {
         let answer = node.ctl().run(&["sessions", "delete", id]).await.ok();
         assert_eq!(answer, json!({"clientid": id, "deleted": true, "nodes": ["n1"]}));
@@ -92,13 +92,13 @@ async fn deleted_session_leaves_the_store() {
     let list = node.ctl().run(&["sessions", "list"]).await.ok();
     let ids: Vec<_> = list.as_array().unwrap().iter().map(|row| &row["clientid"]).collect();
     assert_eq!(ids, ["stays"]);
-    let (_, connack) = Raw::connect_with_answer(node.mqtt(), &connect).await;
+    let (_, connack) = Raw::connect_with_ack(node.mqtt(), &connect).await;
     assert!(!connack.session_present);
 }
 
 #[tokio::test]
-async fn a_session_that_is_nowhere_is_not_found() {
-    let node = Node::start(NodeOptions::alone("n1")).await;
+async fn unknown_session_is_not_found() {
+    let node = Node::start(NodeOptions::single("n1")).await;
     for what in ["show", "delete"] {
         let answer = node.ctl().run(&["sessions", what, "nobody"]).await;
         assert_eq!(answer.code, 4, "{what}: {}", answer.stderr);
@@ -107,13 +107,13 @@ async fn a_session_that_is_nowhere_is_not_found() {
 }
 
 #[tokio::test]
-async fn sessions_of_all_nodes_are_listed_shown_and_deleted_from_any() {
+async fn sessions_are_managed_across_nodes() {
     let cluster = Cluster::start_with(2, |options| options.set("persistence.backend", "disk")).await;
     let nodes = &cluster.nodes;
-    away(&nodes[0], "first").await;
-    away(&nodes[1], "second").await;
-    wait_until_away(&nodes[1], "first").await;
-    wait_until_away(&nodes[0], "second").await;
+    offline_session(&nodes[0], "first").await;
+    offline_session(&nodes[1], "second").await;
+    wait_until_offline(&nodes[1], "first").await;
+    wait_until_offline(&nodes[0], "second").await;
     let list = nodes[0].ctl().run(&["sessions", "list"]).await.ok();
     let rows: Vec<_> = list.as_array().unwrap().iter().map(|row| (&row["clientid"], &row["node"])).collect();
     let (one, two) = (json!(nodes[0].name()), json!(nodes[1].name()));
@@ -125,9 +125,9 @@ async fn sessions_of_all_nodes_are_listed_shown_and_deleted_from_any() {
 }
 
 #[tokio::test]
-async fn status_says_how_the_store_is() {
+async fn status_shows_store_health() {
     let node = on_disk().await;
-    away(&node, "pump").await;
+    offline_session(&node, "pump").await;
     let status = node.ctl().run(&["status"]).await.ok();
     let store = &status["store"];
     assert_eq!((&store["backend"], &store["commit"], &store["state"]), (&json!("disk"), &json!("group"), &json!("ok")));
@@ -143,8 +143,8 @@ async fn status_says_how_the_store_is() {
 }
 
 #[tokio::test]
-async fn a_node_that_keeps_nothing_says_so() {
-    let node = Node::start(NodeOptions::alone("n1").set("persistence.backend", "memory")).await;
+async fn status_warns_of_memory_backend() {
+    let node = Node::start(NodeOptions::single("n1").set("persistence.backend", "memory")).await;
     assert_eq!(node.ctl().run(&["status"]).await.ok()["store"]["backend"], "memory");
     let table = node.ctl().table(&["status"]).await;
     assert!(table.stdout.contains("does not survive a restart"), "{}", table.stdout);

@@ -50,7 +50,7 @@ const TABLES: [&str; 24] = [
 ];
 
 #[tokio::test]
-async fn tables_fit_and_keep_their_times() {
+async fn tables_fit_without_cutting_timestamps() {
     let mut cluster = Cluster::start_with(3, |options| {
         options.set("auth.identities", "true").set("listeners.tcp.default.allow_anonymous", "true")
     })

@@ -5,22 +5,22 @@ use std::process::{Command, Stdio};
 
 use serde_json::{Value, json};
 use tests::binaries;
-use tests::ctl::Answer;
+use tests::ctl::CtlOutput;
 use tests::node::{Node, NodeOptions};
 use tests::packet::Connect;
 use tests::raw::Raw;
 
 async fn node() -> Node {
-    Node::start(NodeOptions::alone("n1").set("auth.identities", "true")).await
+    Node::start(NodeOptions::single("n1").set("auth.identities", "true")).await
 }
 
-async fn add(node: &Node, names: &str) -> Answer {
+async fn add(node: &Node, names: &str) -> CtlOutput {
     let file = tempfile::NamedTempFile::new().unwrap();
     std::fs::write(file.path(), names).unwrap();
     node.ctl().table(&["users", "add", "--names", file.path().to_str().unwrap()]).await
 }
 
-async fn code(node: &Node, name: &str, secret: &str) -> u8 {
+async fn connack_code(node: &Node, name: &str, secret: &str) -> u8 {
     Raw::try_connect(node.mqtt(), &Connect::v5(name).login(name, secret)).await.1.code
 }
 
@@ -35,7 +35,7 @@ async fn fleet_gets_secrets_as_csv() {
     let lines: Vec<Vec<&str>> = added.stdout.lines().map(|line| line.split(',').collect()).collect();
     assert_eq!((lines.len(), &lines[0][..]), (10_000, &["name", "secret", "credential"][..]));
     let last = &lines[9999];
-    assert_eq!((last[0], code(&node, last[0], last[1]).await), ("pump-9999", 0));
+    assert_eq!((last[0], connack_code(&node, last[0], last[1]).await), ("pump-9999", 0));
 
     let again = add(&node, &names).await;
     assert_eq!((again.code, again.stdout.lines().count()), (0, 1), "{}", again.stderr);
@@ -74,5 +74,5 @@ async fn names_come_from_standard_input() {
     child.stdin.take().unwrap().write_all(b"ann\nbob\n").unwrap();
     let added: Value = serde_json::from_slice(&child.wait_with_output().unwrap().stdout).unwrap();
     assert_eq!((&added["existing"], &added["users"][0]["name"]), (&json!([]), &json!("ann")), "{added}");
-    assert_eq!(code(&node, "bob", added["users"][1]["secret"].as_str().unwrap()).await, 0);
+    assert_eq!(connack_code(&node, "bob", added["users"][1]["secret"].as_str().unwrap()).await, 0);
 }

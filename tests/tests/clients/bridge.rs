@@ -2,13 +2,13 @@
 
 use tests::mosquitto::{Server, Subscriber, publish};
 use tests::node::{Node, NodeOptions};
-use tests::wait::{SOON, eventually};
+use tests::wait::{MAX_WAIT, eventually};
 
-async fn carries_both_ways(section: &str) {
+async fn check_both_directions(section: &str) {
     // A bridge publishes its status below `$SYS`. Even with this setting, the refusal must not end its connection.
-    let hub = Node::start(NodeOptions::alone("hub").set("mqtt.deny_action", "disconnect")).await;
+    let hub = Node::start(NodeOptions::single("hub").set("mqtt.deny_action", "disconnect")).await;
     let site = Server::start(&format!("connection hub\naddress {}\n{section}\n", hub.mqtt())).await;
-    eventually(SOON, "the bridge is subscribed", async || {
+    eventually(MAX_WAIT, "the bridge is subscribed", async || {
         let routes = hub.ctl().run(&["subscriptions", "list"]).await.ok().to_string();
         if routes.contains('#') { Ok(()) } else { Err(format!("{routes}\n{}", hub.log())) }
     })
@@ -24,11 +24,11 @@ async fn carries_both_ways(section: &str) {
 }
 
 #[tokio::test]
-async fn a_bridge_of_mosquitto_carries_messages_both_ways_by_default() {
-    carries_both_ways("topic # both 1").await;
+async fn default_mosquitto_bridge_works_both_ways() {
+    check_both_directions("topic # both 1").await;
 }
 
 #[tokio::test]
-async fn a_bridge_of_mosquitto_carries_messages_both_ways_in_5() {
-    carries_both_ways("topic # both 1\nbridge_protocol_version mqttv50").await;
+async fn v5_mosquitto_bridge_works_both_ways() {
+    check_both_directions("topic # both 1\nbridge_protocol_version mqttv50").await;
 }

@@ -12,8 +12,8 @@ use tests::packet::{Connect, PublishOut, Version};
 use tests::ports;
 use tests::raw::Raw;
 use tests::read::Packet;
-use tests::seed::Seeded;
-use tests::wait::{SOON, eventually};
+use tests::seed::Rng;
+use tests::wait::{MAX_WAIT, eventually};
 use tokio::process::{Child, Command};
 
 /// For the password `right`.
@@ -49,7 +49,7 @@ impl Mosquitto {
         let path = format!("{}:/usr/sbin:/sbin", std::env::var("PATH").unwrap_or_default());
         command.env("PATH", path).arg("-c").arg(&conf).stdin(Stdio::null()).stderr(Stdio::null()).kill_on_drop(true);
         let process = command.spawn().expect("mosquitto is installed");
-        eventually(SOON, "mosquitto listens", async || {
+        eventually(MAX_WAIT, "mosquitto listens", async || {
             tokio::net::TcpStream::connect(address).await.map(drop).map_err(|error| error.to_string())
         })
         .await;
@@ -62,7 +62,7 @@ fn client(name: &str, roles: &Value) -> Value {
 }
 
 /// Four roles with random rules. `ann` has some of them directly and some through groups. `hub` may do everything.
-fn file(chance: &mut Seeded) -> Value {
+fn random_config(chance: &mut Rng) -> Value {
     let everything = KINDS.map(|kind| json!({ "acltype": kind, "topic": "#", "priority": 0, "allow": true }));
     let mut roles = vec![json!({ "rolename": "hub", "acls": everything })];
     for name in ["r1", "r2", "r3", "r4"] {
@@ -94,7 +94,7 @@ fn file(chance: &mut Seeded) -> Value {
 }
 
 /// What `ann` may publish, and what each subscription delivers. `None` if the subscription is refused.
-async fn rights(broker: SocketAddr) -> (Vec<bool>, Vec<Option<BTreeSet<String>>>) {
+async fn probe_permissions(broker: SocketAddr) -> (Vec<bool>, Vec<Option<BTreeSet<String>>>) {
     let connect = async |name: &str| Raw::connect(broker, &Connect::v5(name).login(name, "right")).await;
     let (mut ann, mut hub) = (connect("ann").await, connect("hub").await);
     let mut publishes = Vec::new();
@@ -110,7 +110,7 @@ async fn rights(broker: SocketAddr) -> (Vec<bool>, Vec<Option<BTreeSet<String>>>
             hub.publish(name, b"m", 1).await;
         }
         let topic = |packet| if let Packet::Publish(publish) = packet { Some(publish.topic) } else { None };
-        let came: BTreeSet<String> = ann.fence().await.into_iter().filter_map(topic).collect();
+        let came: BTreeSet<String> = ann.ping().await.into_iter().filter_map(topic).collect();
         assert!(is_granted || came.is_empty(), "{filter} was refused");
         ann.unsubscribe(filter).await;
         brings.push(is_granted.then_some(came));
@@ -120,16 +120,16 @@ async fn rights(broker: SocketAddr) -> (Vec<bool>, Vec<Option<BTreeSet<String>>>
 
 #[tokio::test]
 async fn import_grants_what_mosquitto_did() {
-    let mut chance = Seeded::announce("dynamic security");
-    let node = Node::start(NodeOptions::alone("n1").set("auth.identities", "true").set("node.workers", "1")).await;
+    let mut chance = Rng::from_env("dynamic security");
+    let node = Node::start(NodeOptions::single("n1").set("auth.identities", "true").set("node.workers", "1")).await;
     for _ in 0..20 {
-        let (directory, text) = (tempfile::tempdir().unwrap(), file(&mut chance));
+        let (directory, text) = (tempfile::tempdir().unwrap(), random_config(&mut chance));
         let path = directory.path().join("dynamic-security.json");
         std::fs::write(&path, text.to_string()).unwrap();
-        let there = rights(Mosquitto::start(directory.path(), &path).await.address).await;
+        let there = probe_permissions(Mosquitto::start(directory.path(), &path).await.address).await;
         let imported = node.ctl().run(&["users", "import", "--replace", &path.display().to_string()]).await;
         assert_eq!(imported.code, 0, "{text:#}\n{}", imported.stderr);
-        let here = rights(node.mqtt()).await;
+        let here = probe_permissions(node.mqtt()).await;
         assert_eq!(here.0, there.0, "publishing: {text:#}");
         let is_limited = imported.stderr.contains("publishClientReceive");
         for ((filter, here), there) in FILTERS.into_iter().zip(here.1).zip(there.1) {

@@ -1,31 +1,31 @@
 //! HAProxy in front of two nodes with `config/haproxy.cfg`: PROXY protocol version 2, and health checks with a LOCAL
 //! header.
 
-use tests::balancer::{BALANCED, Balancer};
+use tests::balancer::{Balancer, LB_LISTENER};
 use tests::cluster::metric;
 use tests::node::Node;
 use tests::packet::Connect;
 use tests::raw::Raw;
-use tests::wait::{SOON, eventually};
+use tests::wait::{MAX_WAIT, eventually};
 
-use crate::balanced::Behind;
+use crate::backends::Backends;
 
 #[tokio::test]
 async fn haproxy_passes_client_addresses() {
-    let behind = Behind::start().await;
+    let behind = Backends::start().await;
     let haproxy = Balancer::haproxy(&behind.cluster.nodes).await;
-    behind.clients_have_their_own_address(&haproxy).await;
+    behind.check_client_addresses(&haproxy).await;
 }
 
 #[tokio::test]
 async fn messages_cross_nodes_behind_haproxy() {
-    let behind = Behind::start().await;
+    let behind = Backends::start().await;
     let haproxy = Balancer::haproxy(&behind.cluster.nodes).await;
-    behind.messages_cross(&haproxy).await;
+    behind.check_delivery(&haproxy).await;
 }
 
-async fn says(haproxy: &Balancer, text: &str) {
-    eventually(SOON, &format!("HAProxy says `{text}`"), async || {
+async fn wait_for_log(haproxy: &Balancer, text: &str) {
+    eventually(MAX_WAIT, &format!("HAProxy says `{text}`"), async || {
         let log = haproxy.log();
         if log.contains(text) { Ok(()) } else { Err(log) }
     })
@@ -34,44 +34,44 @@ async fn says(haproxy: &Balancer, text: &str) {
 
 #[tokio::test]
 async fn haproxy_avoids_a_killed_node() {
-    let mut behind = Behind::start().await;
+    let mut behind = Backends::start().await;
     let nodes = &behind.cluster.nodes;
     let haproxy = Balancer::haproxy(nodes).await;
-    behind.survives_a_kill(&haproxy, async || says(&haproxy, "Server brokerd/b1 is DOWN").await).await;
+    behind.check_failover(&haproxy, async || wait_for_log(&haproxy, "Server brokerd/b1 is DOWN").await).await;
 }
 
 #[tokio::test]
 async fn haproxy_avoids_a_draining_node() {
-    let behind = Behind::start().await;
+    let behind = Backends::start().await;
     let nodes = &behind.cluster.nodes;
     let haproxy = Balancer::haproxy(nodes).await;
-    let [mut first, mut second] = behind.one_on_each(&haproxy).await;
-    let (leaving, drained) = (nodes[0].ctl(), async || says(&haproxy, "Server brokerd/b1 is DOWN").await);
+    let [mut first, mut second] = behind.connect_to_each(&haproxy).await;
+    let (leaving, drained) = (nodes[0].ctl(), async || wait_for_log(&haproxy, "Server brokerd/b1 is DOWN").await);
     leaving.run(&["node", "drain", "--rate", "1", "--no-wait"]).await.ok();
     drained().await;
     assert_eq!(first.client.expect_close().await, Some(0x9c), "HAProxy cut it off");
     for number in 0..4 {
         let client_id = format!("later{number}");
-        Raw::connect(haproxy.address(), &Connect::v5(&client_id)).await.fence().await;
+        Raw::connect(haproxy.address(), &Connect::v5(&client_id)).await.ping().await;
     }
     second.client.expect_silence().await;
     leaving.run(&["node", "undrain"]).await.ok();
-    says(&haproxy, "Server brokerd/b1 is UP").await;
+    wait_for_log(&haproxy, "Server brokerd/b1 is UP").await;
 }
 
 async fn accepted(node: &Node) -> u64 {
     let rows = node.ctl().run(&["listeners", "--node", node.name()]).await.ok();
-    let row = rows.as_array().unwrap().iter().find(|row| row["id"] == BALANCED).unwrap().clone();
+    let row = rows.as_array().unwrap().iter().find(|row| row["id"] == LB_LISTENER).unwrap().clone();
     row["accepted"].as_u64().unwrap_or_else(|| panic!("no `accepted` in {row}"))
 }
 
 #[tokio::test]
-async fn haproxys_checks_are_no_clients_no_errors_and_not_logged() {
-    let behind = Behind::start().await;
+async fn health_checks_are_not_counted_or_logged() {
+    let behind = Backends::start().await;
     let node = &behind.cluster.nodes[0];
     let before = node.log();
     let haproxy = Balancer::haproxy_without_readyz(&behind.cluster.nodes).await;
-    eventually(SOON, "ten checks came", async || {
+    eventually(MAX_WAIT, "ten checks came", async || {
         let accepted = accepted(node).await;
         if accepted >= 10 { Ok(()) } else { Err(format!("{accepted} connections")) }
     })

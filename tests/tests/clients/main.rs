@@ -1,7 +1,7 @@
 //! Third-party clients and load balancers.
 #![allow(clippy::unwrap_used, clippy::expect_used)]
 
-mod balanced;
+mod backends;
 mod bridge;
 mod dynsec;
 mod haproxy;

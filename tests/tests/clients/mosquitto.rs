@@ -7,7 +7,7 @@ use tests::cluster::Cluster;
 use tests::mosquitto::{Subscriber, publish};
 
 /// What operators of a new broker try first: two users subscribe, and a third publishes.
-async fn the_first_session(subscribers: SocketAddr, publisher: SocketAddr) {
+async fn check_quick_start(subscribers: SocketAddr, publisher: SocketAddr) {
     let alice = ["-t", "sensors/+/temperature", "-u", "alice", "-P", "password"];
     let mut alice = Subscriber::start(subscribers, &alice).await;
     let charlie = ["-t", "commands/lights/bedroom", "-u", "charlie", "-P", "password"];
@@ -20,7 +20,7 @@ async fn the_first_session(subscribers: SocketAddr, publisher: SocketAddr) {
     assert_eq!(alice.message().await, "21.5");
 }
 
-async fn every_version_and_qos(subscribers: SocketAddr, publisher: SocketAddr, root: &str) {
+async fn check_versions_and_qos(subscribers: SocketAddr, publisher: SocketAddr, root: &str) {
     for version in ["mqttv31", "mqttv311", "mqttv5"] {
         for qos in ["0", "1", "2"] {
             let topic = format!("{root}/{version}/{qos}");
@@ -32,21 +32,21 @@ async fn every_version_and_qos(subscribers: SocketAddr, publisher: SocketAddr, r
 }
 
 #[tokio::test]
-async fn the_first_session_works_on_one_node() {
+async fn quick_start_works_on_one_node() {
     let broker = Broker::start().await;
-    the_first_session(broker.address(), broker.address()).await;
+    check_quick_start(broker.address(), broker.address()).await;
 }
 
 #[tokio::test]
 async fn every_version_and_qos_works_on_one_node() {
     let broker = Broker::start().await;
-    every_version_and_qos(broker.address(), broker.address(), &broker.own("mosquitto")).await;
+    check_versions_and_qos(broker.address(), broker.address(), &broker.unique("mosquitto")).await;
 }
 
 #[tokio::test]
-async fn a_retained_message_is_shown_to_who_comes_later() {
+async fn late_subscriber_gets_retained_message() {
     let broker = Broker::start().await;
-    let topic = broker.own("retained");
+    let topic = broker.unique("retained");
     publish(broker.address(), &["-r", "-q", "1", "-t", &topic, "-m", "kept"]).await;
     let mut subscriber = Subscriber::start(broker.address(), &["-t", &topic, "-F", "%r %p"]).await;
     assert_eq!(subscriber.message().await, "1 kept");
@@ -54,13 +54,13 @@ async fn a_retained_message_is_shown_to_who_comes_later() {
 }
 
 #[tokio::test]
-async fn the_first_session_works_across_three_nodes() {
+async fn quick_start_works_across_three_nodes() {
     let cluster = Cluster::start(3).await;
-    the_first_session(cluster.nodes[2].mqtt(), cluster.nodes[0].mqtt()).await;
+    check_quick_start(cluster.nodes[2].mqtt(), cluster.nodes[0].mqtt()).await;
 }
 
 #[tokio::test]
 async fn every_version_and_qos_works_across_three_nodes() {
     let cluster = Cluster::start(3).await;
-    every_version_and_qos(cluster.nodes[1].mqtt(), cluster.nodes[2].mqtt(), "mosquitto").await;
+    check_versions_and_qos(cluster.nodes[1].mqtt(), cluster.nodes[2].mqtt(), "mosquitto").await;
 }

@@ -3,25 +3,25 @@
 
 use tests::balancer::Balancer;
 
-use crate::balanced::Behind;
+use crate::backends::Backends;
 
 #[tokio::test]
 async fn nginx_passes_client_addresses() {
-    let behind = Behind::start().await;
+    let behind = Backends::start().await;
     let nginx = Balancer::nginx(&behind.cluster.nodes).await;
-    behind.clients_have_their_own_address(&nginx).await;
+    behind.check_client_addresses(&nginx).await;
 }
 
 #[tokio::test]
 async fn messages_cross_nodes_behind_nginx() {
-    let behind = Behind::start().await;
+    let behind = Backends::start().await;
     let nginx = Balancer::nginx(&behind.cluster.nodes).await;
-    behind.messages_cross(&nginx).await;
+    behind.check_delivery(&nginx).await;
 }
 
 #[tokio::test]
-async fn when_a_node_is_killed_nginx_sends_new_clients_to_the_other() {
-    let mut behind = Behind::start().await;
+async fn nginx_avoids_a_killed_node() {
+    let mut behind = Backends::start().await;
     let nginx = Balancer::nginx(&behind.cluster.nodes).await;
-    behind.survives_a_kill(&nginx, async || ()).await; // nginx notices with the next client
+    behind.check_failover(&nginx, async || ()).await; // nginx notices with the next client
 }

@@ -9,7 +9,7 @@ use tests::paho;
 async fn paho_works_on_one_node() {
     let broker = Broker::start().await;
     let address = broker.address().to_string();
-    paho::run("check.py", &[&address, &address, &broker.own("paho")]).await;
+    paho::run("check.py", &[&address, &address, &broker.unique("paho")]).await;
 }
 
 #[tokio::test]
@@ -21,9 +21,9 @@ async fn paho_works_across_three_nodes() {
 
 /// paho closes the connection if the CONNACK allows packets larger than its largest integer.
 #[tokio::test]
-async fn paho_works_where_packets_are_as_large_as_mqtt_has_them() {
+async fn paho_works_with_maximum_packet_size() {
     for size in ["256MiB", "268435460"] {
-        let node = Node::start(NodeOptions::alone("n1").set("mqtt.max_packet_size", size)).await;
+        let node = Node::start(NodeOptions::single("n1").set("mqtt.max_packet_size", size)).await;
         let address = node.mqtt().to_string();
         paho::run("check.py", &[&address, &address, "paho"]).await;
     }

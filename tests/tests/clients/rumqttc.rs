@@ -5,19 +5,19 @@ use std::net::SocketAddr;
 use rumqttc::{QoS, v5};
 use tests::broker::Broker;
 use tests::cluster::Cluster;
-use tests::rumqtt::{Seen, V4, V5};
+use tests::rumqtt::{ClientEvent, ClientV4, ClientV5};
 
 const QOS: [QoS; 3] = [QoS::AtMostOnce, QoS::AtLeastOnce, QoS::ExactlyOnce];
 const QOS_5: [v5::mqttbytes::QoS; 3] =
     [v5::mqttbytes::QoS::AtMostOnce, v5::mqttbytes::QoS::AtLeastOnce, v5::mqttbytes::QoS::ExactlyOnce];
 
-fn message(topic: &str, number: u32) -> Seen {
-    Seen::Message { topic: topic.to_owned(), payload: number.to_string().into_bytes() }
+fn message(topic: &str, number: u32) -> ClientEvent {
+    ClientEvent::Message { topic: topic.to_owned(), payload: number.to_string().into_bytes() }
 }
 
 async fn publish_and_receive_v4(here: SocketAddr, there: SocketAddr, own: impl Fn(&str) -> String) {
-    let (mut subscriber, _) = V4::connect(here, &own("subscriber4"), true).await;
-    let (mut publisher, _) = V4::connect(there, &own("publisher4"), true).await;
+    let (mut subscriber, _) = ClientV4::connect(here, &own("subscriber4"), true).await;
+    let (mut publisher, _) = ClientV4::connect(there, &own("publisher4"), true).await;
     for qos in QOS {
         let topic = own(&format!("v4/{qos:?}"));
         subscriber.subscribe(&topic, qos).await;
@@ -27,7 +27,7 @@ async fn publish_and_receive_v4(here: SocketAddr, there: SocketAddr, own: impl F
         let answers = if qos as u8 == 0 { 0 } else { 50 };
         for _ in 0..answers {
             let answer = publisher.next().await;
-            assert!(matches!(answer, Seen::Acknowledged | Seen::Completed), "{answer:?}");
+            assert!(matches!(answer, ClientEvent::Acknowledged | ClientEvent::Completed), "{answer:?}");
         }
         for number in 0..50 {
             assert_eq!(subscriber.next().await, message(&topic, number), "{qos:?}");
@@ -36,8 +36,8 @@ async fn publish_and_receive_v4(here: SocketAddr, there: SocketAddr, own: impl F
 }
 
 async fn publish_and_receive_v5(here: SocketAddr, there: SocketAddr, own: impl Fn(&str) -> String) {
-    let (mut subscriber, _) = V5::connect(here, &own("subscriber5"), true).await;
-    let (mut publisher, _) = V5::connect(there, &own("publisher5"), true).await;
+    let (mut subscriber, _) = ClientV5::connect(here, &own("subscriber5"), true).await;
+    let (mut publisher, _) = ClientV5::connect(there, &own("publisher5"), true).await;
     for qos in QOS_5 {
         let topic = own(&format!("v5/{qos:?}"));
         subscriber.subscribe(&topic, qos).await;
@@ -47,7 +47,7 @@ async fn publish_and_receive_v5(here: SocketAddr, there: SocketAddr, own: impl F
         let answers = if qos as u8 == 0 { 0 } else { 50 };
         for _ in 0..answers {
             let answer = publisher.next().await;
-            assert!(matches!(answer, Seen::Acknowledged | Seen::Completed), "{answer:?}");
+            assert!(matches!(answer, ClientEvent::Acknowledged | ClientEvent::Completed), "{answer:?}");
         }
         for number in 0..50 {
             assert_eq!(subscriber.next().await, message(&topic, number), "{qos:?}");
@@ -56,57 +56,57 @@ async fn publish_and_receive_v5(here: SocketAddr, there: SocketAddr, own: impl F
 }
 
 #[tokio::test]
-async fn each_qos_of_3_1_1_arrives_in_order_on_one_node() {
+async fn v311_keeps_order_on_one_node() {
     let broker = Broker::start().await;
-    publish_and_receive_v4(broker.address(), broker.address(), |name| broker.own(name)).await;
+    publish_and_receive_v4(broker.address(), broker.address(), |name| broker.unique(name)).await;
 }
 
 #[tokio::test]
-async fn each_qos_of_5_arrives_in_order_on_one_node() {
+async fn v5_keeps_order_on_one_node() {
     let broker = Broker::start().await;
-    publish_and_receive_v5(broker.address(), broker.address(), |name| broker.own(name)).await;
+    publish_and_receive_v5(broker.address(), broker.address(), |name| broker.unique(name)).await;
 }
 
 #[tokio::test]
-async fn each_qos_of_3_1_1_arrives_in_order_across_three_nodes() {
+async fn v311_keeps_order_across_nodes() {
     let cluster = Cluster::start(3).await;
     publish_and_receive_v4(cluster.nodes[1].mqtt(), cluster.nodes[2].mqtt(), str::to_owned).await;
 }
 
 #[tokio::test]
-async fn each_qos_of_5_arrives_in_order_across_three_nodes() {
+async fn v5_keeps_order_across_nodes() {
     let cluster = Cluster::start(3).await;
     publish_and_receive_v5(cluster.nodes[1].mqtt(), cluster.nodes[2].mqtt(), str::to_owned).await;
 }
 
 #[tokio::test]
-async fn a_kept_session_of_3_1_1_receives_what_it_missed() {
+async fn v311_persistent_session_gets_queued_message() {
     let broker = Broker::start().await;
-    let (id, topic) = (broker.own("kept4"), broker.own("missed4"));
-    let (mut subscriber, session_present) = V4::connect(broker.address(), &id, false).await;
+    let (id, topic) = (broker.unique("kept4"), broker.unique("missed4"));
+    let (mut subscriber, session_present) = ClientV4::connect(broker.address(), &id, false).await;
     assert!(!session_present);
     subscriber.subscribe(&topic, QoS::AtLeastOnce).await;
     drop(subscriber);
-    let (mut publisher, _) = V4::connect(broker.address(), &broker.own("publisher4"), true).await;
+    let (mut publisher, _) = ClientV4::connect(broker.address(), &broker.unique("publisher4"), true).await;
     publisher.client.publish(&topic, QoS::AtLeastOnce, false, "0").await.unwrap();
-    assert_eq!(publisher.next().await, Seen::Acknowledged);
-    let (mut subscriber, session_present) = V4::connect(broker.address(), &id, false).await;
+    assert_eq!(publisher.next().await, ClientEvent::Acknowledged);
+    let (mut subscriber, session_present) = ClientV4::connect(broker.address(), &id, false).await;
     assert!(session_present);
     assert_eq!(subscriber.next().await, message(&topic, 0));
 }
 
 #[tokio::test]
-async fn a_kept_session_of_5_receives_what_it_missed() {
+async fn v5_persistent_session_gets_queued_message() {
     let broker = Broker::start().await;
-    let (id, topic) = (broker.own("kept5"), broker.own("missed5"));
-    let (mut subscriber, session_present) = V5::connect(broker.address(), &id, false).await;
+    let (id, topic) = (broker.unique("kept5"), broker.unique("missed5"));
+    let (mut subscriber, session_present) = ClientV5::connect(broker.address(), &id, false).await;
     assert!(!session_present);
     subscriber.subscribe(&topic, v5::mqttbytes::QoS::ExactlyOnce).await;
     drop(subscriber);
-    let (mut publisher, _) = V5::connect(broker.address(), &broker.own("publisher5"), true).await;
+    let (mut publisher, _) = ClientV5::connect(broker.address(), &broker.unique("publisher5"), true).await;
     publisher.client.publish(&topic, v5::mqttbytes::QoS::ExactlyOnce, false, "0").await.unwrap();
-    assert_eq!(publisher.next().await, Seen::Completed);
-    let (mut subscriber, session_present) = V5::connect(broker.address(), &id, false).await;
+    assert_eq!(publisher.next().await, ClientEvent::Completed);
+    let (mut subscriber, session_present) = ClientV5::connect(broker.address(), &id, false).await;
     assert!(session_present);
     assert_eq!(subscriber.next().await, message(&topic, 0));
 }

@@ -17,7 +17,7 @@ async fn ban_applies_on_every_node() {
     let nodes = told["nodes"].as_array().unwrap();
     assert_eq!((nodes.len(), nodes.iter().filter_map(|node| node["closed"].as_u64()).sum()), (3, 1), "{told}");
     assert_eq!(banned.expect_close().await, Some(0x87));
-    other.fence().await;
+    other.ping().await;
     for node in &cluster.nodes {
         assert_eq!(Raw::try_connect(node.mqtt(), &login("pump-7")).await.1.code, 0x8a);
         let list = node.ctl().run(&["banned", "list", "--filter", "kind=client"]).await.ok();

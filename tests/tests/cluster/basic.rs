@@ -3,13 +3,13 @@
 use std::collections::BTreeMap;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use tests::cluster::{Cluster, metric, view, wait_for_states};
+use tests::cluster::{Cluster, member_states, metric, wait_for_states};
 use tests::node::{Node, NodeOptions};
-use tests::packet::{Connect, PublishOut, Version, property_two};
+use tests::packet::{Connect, PublishOut, Version, property_u16};
 use tests::ports;
 use tests::raw::Raw;
-use tests::seed::Seeded;
-use tests::wait::{SOON, eventually};
+use tests::seed::Rng;
+use tests::wait::{MAX_WAIT, eventually};
 
 fn member(number: usize, seed: std::net::SocketAddr) -> NodeOptions {
     let mut options = NodeOptions::clustered(&format!("n{number}"), &[seed]);
@@ -29,7 +29,7 @@ async fn assert_delivers(from: &Node, to: &Node, topic: &str) {
 }
 
 #[tokio::test]
-async fn three_nodes_started_at_once_find_each_other_by_one_seed() {
+async fn concurrent_nodes_join_through_one_seed() {
     let seed = ports::free();
     let mut nodes: Vec<_> = (1..=3).map(|number| Node::launch(member(number, seed))).collect();
     for node in &mut nodes {
@@ -41,10 +41,10 @@ async fn three_nodes_started_at_once_find_each_other_by_one_seed() {
 }
 
 #[tokio::test]
-async fn nodes_whose_seed_starts_last_find_each_other_all_the_same() {
+async fn cluster_forms_when_seed_starts_last() {
     let seed = ports::free();
     let mut order = [2, 3];
-    Seeded::announce("order of the joiners").shuffle(&mut order);
+    Rng::from_env("order of the joiners").shuffle(&mut order);
     let mut nodes: Vec<_> = order.iter().map(|number| Node::launch(member(*number, seed))).collect();
     for node in &mut nodes {
         node.wait_until_ready().await; // a single node, after `cluster.join_timeout`
@@ -83,7 +83,7 @@ async fn subscription_is_live_everywhere_after_suback() {
 }
 
 #[tokio::test]
-async fn messages_of_a_publisher_keep_their_order_across_nodes() {
+async fn publish_order_holds_across_nodes() {
     let cluster = Cluster::start(3).await;
     for qos in 0..=2 {
         let topic = format!("order/{qos}");
@@ -115,27 +115,28 @@ async fn assert_refused(stranger: NodeOptions, reason: &str) {
     assert!(answer.stderr.contains(reason), "`{reason}` is not in: {}", answer.stderr);
     let both = ["n1", "n2"].map(|name| (name.to_owned(), "up".to_owned()));
     for node in &cluster.nodes {
-        assert_eq!(view(node).await.unwrap(), BTreeMap::from(both.clone()), "as {} sees it", node.name());
+        assert_eq!(member_states(node).await.unwrap(), BTreeMap::from(both.clone()), "as {} sees it", node.name());
     }
     assert_delivers(&cluster.nodes[0], &cluster.nodes[1], "undisturbed").await;
-    let own: Vec<_> = view(&stranger).await.unwrap().into_keys().filter(|name| name.starts_with('n')).collect();
+    let own: Vec<_> =
+        member_states(&stranger).await.unwrap().into_keys().filter(|name| name.starts_with('n')).collect();
     assert!(own.is_empty(), "the stranger has learned of {own:?}");
 }
 
 #[tokio::test]
-async fn a_node_with_another_secret_does_not_join_and_is_told_so() {
+async fn join_with_wrong_secret_is_refused() {
     let mut stranger = NodeOptions::clustered("stranger", &[]);
     stranger.secret = Some("not the secret of the others".into());
     assert_refused(stranger, "secret").await;
 }
 
 #[tokio::test]
-async fn a_node_of_another_cluster_name_does_not_join_and_is_told_so() {
+async fn join_with_wrong_cluster_name_is_refused() {
     assert_refused(NodeOptions::clustered("stranger", &[]).set("cluster.name", "other"), "cluster").await;
 }
 
 #[tokio::test]
-async fn a_seed_that_does_not_answer_is_called_unreachable() {
+async fn unreachable_seed_is_reported() {
     let node = Node::start(NodeOptions::clustered("n1", &[])).await;
     let nobody = ports::free().to_string();
     let answer = node.ctl().run(&["cluster", "join", &nobody]).await;
@@ -160,13 +161,13 @@ async fn node_joins_restarts_and_leaves() {
     wait_for_states(&second, &[("n1", "up"), ("n2", "up")]).await;
 
     second.ctl().run(&["cluster", "leave"]).await.ok();
-    eventually(SOON, "the one that left is alone", async || {
-        let seen = view(&second).await?;
+    eventually(MAX_WAIT, "the one that left is alone", async || {
+        let seen = member_states(&second).await?;
         if seen.len() == 1 && seen["n2"] == "up" { Ok(()) } else { Err(format!("{seen:?}")) }
     })
     .await;
-    eventually(SOON, "the others do not count it any more", async || {
-        let seen = view(&first).await?;
+    eventually(MAX_WAIT, "the others do not count it any more", async || {
+        let seen = member_states(&first).await?;
         if seen.get("n2").is_some_and(|state| state == "up") { Err(format!("{seen:?}")) } else { Ok(()) }
     })
     .await;
@@ -194,14 +195,14 @@ async fn largest_aliased_packet_reaches_other_nodes() {
     subscriber.subscribe(&topic, 1).await;
     let mut publisher = Raw::connect(cluster.nodes[0].mqtt(), &Connect::v5("publisher")).await;
     for (id, name, payload) in [(1, topic.as_str(), &b"sets it"[..]), (2, "", &large)] {
-        let alias = property_two(0x23, 1);
-        publisher.exchange(PublishOut { properties: alias, ..PublishOut::new(name, payload, 1, id) }).await;
+        let alias = property_u16(0x23, 1);
+        publisher.publish_packet(PublishOut { properties: alias, ..PublishOut::new(name, payload, 1, id) }).await;
         assert!(subscriber.receive().await.payload == payload, "message {id}");
     }
 }
 
 #[tokio::test]
-async fn killed_node_is_used_again() {
+async fn killed_node_rejoins_after_restart() {
     let mut cluster = Cluster::start(3).await;
     cluster.nodes[2].kill9();
     for node in &cluster.nodes[..2] {
@@ -215,7 +216,7 @@ async fn killed_node_is_used_again() {
 }
 
 #[tokio::test]
-async fn copy_with_the_same_name_exits() {
+async fn node_with_duplicate_name_exits() {
     let cluster = Cluster::start(2).await;
     let copy = NodeOptions::clustered("n2", &[cluster.nodes[0].cluster()]).set("cluster.join_timeout", "1s");
     let mut copy = Node::launch(copy);
@@ -226,8 +227,8 @@ async fn copy_with_the_same_name_exits() {
 }
 
 /// Waits until the node has stored the addresses of this many peers.
-async fn knows(node: &Node, peers: usize) {
-    eventually(SOON, "the node keeps where its peers are", async || {
+async fn wait_for_saved_peers(node: &Node, peers: usize) {
+    eventually(MAX_WAIT, "the node keeps where its peers are", async || {
         let kept = std::fs::read_to_string(node.data_dir().join("peers")).unwrap_or_default();
         if kept.lines().count() == peers { Ok(()) } else { Err(kept) }
     })
@@ -239,18 +240,18 @@ async fn first_node_rejoins_its_cluster() {
     let mut cluster = Cluster::start(3).await;
     let mut subscriber = Raw::connect(cluster.nodes[1].mqtt(), &Connect::v5("subscriber")).await;
     subscriber.subscribe("again", 1).await;
-    knows(&cluster.nodes[0], 2).await;
+    wait_for_saved_peers(&cluster.nodes[0], 2).await;
     cluster.nodes[0].restart().await;
     let mut publisher = Raw::connect(cluster.nodes[0].mqtt(), &Connect::v311("publisher")).await;
     publisher.publish("again", b"first", 1).await;
     assert_eq!(subscriber.receive().await.text(), "first", "what it acknowledges first is delivered");
     cluster.wait_until_all_up().await;
     cluster.nodes[0].ctl().run(&["cluster", "leave"]).await.ok();
-    knows(&cluster.nodes[0], 0).await;
+    wait_for_saved_peers(&cluster.nodes[0], 0).await;
 }
 
 #[tokio::test]
-async fn a_client_id_that_connects_elsewhere_is_taken_over() {
+async fn takeover_works_across_nodes() {
     let cluster = Cluster::start(3).await;
     let mut before = Raw::connect(cluster.nodes[0].mqtt(), &Connect::v5("mover")).await;
     for node in cluster.nodes.iter().cycle().skip(1).take(6) {
@@ -259,7 +260,7 @@ async fn a_client_id_that_connects_elsewhere_is_taken_over() {
         before = next;
     }
     before.expect_silence().await;
-    eventually(SOON, "one client is counted", async || {
+    eventually(MAX_WAIT, "one client is counted", async || {
         let count = cluster.nodes[1].ctl().run(&["clients", "count"]).await.ok();
         if count["connected"] == 1 { Ok(()) } else { Err(count.to_string()) }
     })

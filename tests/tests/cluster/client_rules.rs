@@ -31,7 +31,7 @@ async fn new_client_rules_apply_on_every_node() {
 }
 
 #[tokio::test]
-async fn rules_of_a_name_apply_on_every_node_and_after_a_restart() {
+async fn user_rules_replicate_and_survive_restart() {
     let mut cluster = Cluster::start_with(2, |options| options.set("auth.identities", "true")).await;
     let folder = tempfile::tempdir().unwrap();
     let file = folder.path().join("acl");

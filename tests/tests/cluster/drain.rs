@@ -1,18 +1,18 @@
 //! Taking a node out of service: `node drain`, `cluster leave`, `cluster force-leave`, `rebalance`, and what load
 //! balancers see of it.
 
-use tests::cluster::{Cluster, view, wait_for_states};
+use tests::cluster::{Cluster, member_states, wait_for_states};
 use tests::http::get;
 use tests::node::{Node, NodeOptions};
-use tests::packet::{Connect, Version, Will, property_four};
+use tests::packet::{Connect, Version, Will, property_u32};
 use tests::raw::Raw;
-use tests::wait::{SOON, eventually};
+use tests::wait::{MAX_WAIT, eventually};
 
 const USE_ANOTHER_SERVER: u8 = 0x9c;
 const SERVER_MOVED: u8 = 0x9d;
 
 /// A node that load balancers can check, and to which clients can be sent.
-fn served(options: NodeOptions) -> NodeOptions {
+fn with_health_checks(options: NodeOptions) -> NodeOptions {
     let reference = format!("{}.test:1883", options.name);
     options.set("health.listen", "127.0.0.1:0").set("node.server_reference", &reference).set("node.drain_wait", "0s")
 }
@@ -38,19 +38,19 @@ fn not_ready(why: &str) -> (u16, String) {
 }
 
 #[tokio::test]
-async fn repeated_drain_order_still_drains() {
-    let cluster = Cluster::start_with(2, |options| served(options).set("node.drain_wait", "60s")).await;
+async fn repeated_drain_command_still_drains() {
+    let cluster = Cluster::start_with(2, |options| with_health_checks(options).set("node.drain_wait", "60s")).await;
     let [first, second] = &cluster.nodes[..] else { unreachable!() };
     for _ in 0..2 {
         second.ctl().run(&["node", "drain", "--node", "n1", "--no-wait"]).await.ok();
         assert_eq!(readiness(first).await, not_ready("draining"));
     }
-    assert!(Raw::open_if_there(first.mqtt(), Version::V5).await.is_some(), "its port is closed");
+    assert!(Raw::try_open(first.mqtt(), Version::V5).await.is_some(), "its port is closed");
 }
 
 #[tokio::test]
 async fn drain_redirects_v5_and_closes_v3() {
-    let cluster = Cluster::start_with(3, served).await;
+    let cluster = Cluster::start_with(3, with_health_checks).await;
     let [first, second, third] = &cluster.nodes[..] else { unreachable!() };
     let of_5 = clients(first, Version::V5, "five", 4).await;
     let of_3 = clients(first, Version::V311, "three", 2).await;
@@ -74,24 +74,24 @@ async fn drain_redirects_v5_and_closes_v3() {
     }
     assert_eq!(readiness(first).await, not_ready("drained"));
     assert_eq!(get(first.health(), "/livez").await.unwrap().0, 200, "it lives");
-    assert!(Raw::open_if_there(first.mqtt(), Version::V5).await.is_none(), "it accepts");
+    assert!(Raw::try_open(first.mqtt(), Version::V5).await.is_none(), "it accepts");
     assert_eq!(readiness(second).await, ready());
     witness.expect_silence().await;
     wait_for_states(second, &[("n1", "up"), ("n2", "up"), ("n3", "up")]).await;
 
     first.ctl().run(&["node", "undrain"]).await.ok();
     assert_eq!(readiness(first).await, ready());
-    Raw::connect(first.mqtt(), &Connect::v5("back")).await.fence().await;
+    Raw::connect(first.mqtt(), &Connect::v5("back")).await.ping().await;
 }
 
 #[tokio::test]
 async fn cancelled_drain_keeps_remaining_clients() {
-    let cluster = Cluster::start_with(2, served).await;
+    let cluster = Cluster::start_with(2, with_health_checks).await;
     let node = &cluster.nodes[0];
     let mut there = clients(node, Version::V5, "c", 20).await;
     let begun = node.ctl().run(&["node", "drain", "--rate", "10/s", "--no-wait", "--to", "n2"]).await.ok();
     assert_eq!(begun["rate"], 10);
-    eventually(SOON, "some are gone", async || {
+    eventually(MAX_WAIT, "some are gone", async || {
         let moved = node.ctl().run(&["node", "status"]).await.ok()["moved"].as_u64().unwrap();
         if moved >= 3 { Ok(()) } else { Err(format!("{moved}")) }
     })
@@ -103,7 +103,7 @@ async fn cancelled_drain_keeps_remaining_clients() {
         let status = node.ctl().run(&["node", "status"]).await.ok();
         (status["moved"].as_u64().unwrap(), status["connected"].as_u64().unwrap())
     };
-    eventually(SOON, "each is here or gone", async || match counts().await {
+    eventually(MAX_WAIT, "each is here or gone", async || match counts().await {
         (moved, left) if moved + left == 20 => Ok(()),
         other => Err(format!("{other:?}")),
     })
@@ -122,13 +122,13 @@ async fn cancelled_drain_keeps_remaining_clients() {
 
 #[tokio::test]
 async fn drained_client_leaves_its_delayed_will() {
-    let cluster = Cluster::start_with(2, served).await;
+    let cluster = Cluster::start_with(2, with_health_checks).await;
     let [first, second] = &cluster.nodes[..] else { unreachable!() };
     let mut watcher = Raw::connect(second.mqtt(), &Connect::v5("watcher")).await;
     watcher.subscribe("wills/#", 1).await;
     let at_once = Connect::v5("at-once").will(Will::new("wills/at-once", "gone"));
     let mut later = Will::new("wills/later", "gone");
-    later.properties = property_four(0x18, 3600);
+    later.properties = property_u32(0x18, 3600);
     let later = Connect::v5("later").persistent().will(later);
     let mut here = [Raw::connect(first.mqtt(), &at_once).await, Raw::connect(first.mqtt(), &later).await];
     first.ctl().run(&["node", "drain"]).await.ok();
@@ -143,7 +143,7 @@ async fn drained_client_leaves_its_delayed_will() {
 
 #[tokio::test]
 async fn leaving_node_disconnects_and_may_rejoin() {
-    let cluster = Cluster::start_with(3, served).await;
+    let cluster = Cluster::start_with(3, with_health_checks).await;
     let [first, second, third] = &cluster.nodes[..] else { unreachable!() };
     let mut client = Raw::connect(third.mqtt(), &Connect::v5("mover")).await;
     client.subscribe("left/behind", 1).await;
@@ -151,9 +151,9 @@ async fn leaving_node_disconnects_and_may_rejoin() {
     assert_eq!(client.expect_close().await, Some(SERVER_MOVED));
     for node in [first, second] {
         wait_for_states(node, &[("n1", "up"), ("n2", "up")]).await;
-        assert_ne!(view(node).await.unwrap().get("n3").map(String::as_str), Some("up"));
+        assert_ne!(member_states(node).await.unwrap().get("n3").map(String::as_str), Some("up"));
     }
-    assert_eq!(view(third).await.unwrap().len(), 1);
+    assert_eq!(member_states(third).await.unwrap().len(), 1);
     assert_eq!(readiness(third).await, not_ready("drained"), "a node that has left is no place for clients");
 
     third.ctl().run(&["cluster", "join", &format!("n1@{}", first.cluster())]).await.ok();
@@ -169,15 +169,15 @@ async fn leaving_node_disconnects_and_may_rejoin() {
 
 #[tokio::test]
 async fn leaving_node_hands_over_memory_sessions() {
-    sessions_go_along("memory").await;
+    check_handover("memory").await;
 }
 
 #[tokio::test]
 async fn leaving_node_hands_over_disk_sessions() {
-    sessions_go_along("disk").await;
+    check_handover("disk").await;
 }
 
-async fn sessions_go_along(backend: &str) {
+async fn check_handover(backend: &str) {
     const SESSIONS: u64 = 20;
     let kept = |options: NodeOptions| options.set("persistence.backend", backend);
     let mut cluster = Cluster::start_with(3, kept).await;
@@ -203,7 +203,7 @@ async fn sessions_go_along(backend: &str) {
     for number in 0..SESSIONS {
         let node = &cluster.nodes[1 + number as usize % 2];
         let away = Connect::v5(&format!("away{number}")).persistent();
-        let (mut client, connack) = Raw::connect_with_answer(node.mqtt(), &away).await;
+        let (mut client, connack) = Raw::connect_with_ack(node.mqtt(), &away).await;
         assert!(connack.session_present, "away{number} begins anew on {}", node.name());
         for text in ["first", "later", "after"] {
             assert_eq!(client.receive().await.text(), text, "away{number}");
@@ -212,7 +212,7 @@ async fn sessions_go_along(backend: &str) {
 }
 
 #[tokio::test]
-async fn sessions_whose_client_is_away_go_to_the_node_that_is_named() {
+async fn offline_sessions_move_to_the_target_node() {
     let cluster = Cluster::start(3).await;
     for number in 0..8 {
         let away = Connect::v5(&format!("away{number}")).persistent();
@@ -228,7 +228,7 @@ async fn sessions_whose_client_is_away_go_to_the_node_that_is_named() {
 
 #[tokio::test]
 async fn only_a_down_member_can_be_forgotten() {
-    let mut cluster = Cluster::start_with(3, served).await;
+    let mut cluster = Cluster::start_with(3, with_health_checks).await;
     let alive = cluster.nodes[0].ctl().run(&["cluster", "force-leave", "n3"]).await;
     assert_eq!(alive.code, 1, "{}{}", alive.stdout, alive.stderr);
     assert!(alive.stderr.contains("is not down"), "{}", alive.stderr);
@@ -244,9 +244,9 @@ async fn only_a_down_member_can_be_forgotten() {
     }
     cluster.nodes[0].ctl().run(&["cluster", "force-leave", "n3"]).await.ok();
     for node in &cluster.nodes[..2] {
-        let seen = view(node).await.unwrap();
+        let seen = member_states(node).await.unwrap();
         assert!(!seen.contains_key("n3"), "{} sees {seen:?}", node.name());
-        eventually(SOON, "no alarm is left", async || {
+        eventually(MAX_WAIT, "no alarm is left", async || {
             let alarms = node.ctl().run(&["alarms", "list", "--node", node.name()]).await.ok();
             if alarms.as_array().unwrap().is_empty() { Ok(()) } else { Err(alarms.to_string()) }
         })
@@ -257,8 +257,8 @@ async fn only_a_down_member_can_be_forgotten() {
 }
 
 #[tokio::test]
-async fn a_rebalance_sends_away_what_is_above_the_average_and_no_more() {
-    let cluster = Cluster::start_with(3, served).await;
+async fn rebalance_moves_only_the_excess() {
+    let cluster = Cluster::start_with(3, with_health_checks).await;
     let node = &cluster.nodes[0];
     let mut skewed = clients(node, Version::V5, "c", 30).await;
     let plan = node.ctl().run(&["rebalance", "plan"]).await.ok();
@@ -270,7 +270,7 @@ async fn a_rebalance_sends_away_what_is_above_the_average_and_no_more() {
     assert_eq!(readiness(node).await, not_ready("rebalancing"));
     let again = node.ctl().run(&["rebalance", "start"]).await;
     assert!(again.stderr.contains("already enabled"), "{}", again.stderr);
-    eventually(SOON, "n1 has sent 20 clients away", async || {
+    eventually(MAX_WAIT, "n1 has sent 20 clients away", async || {
         let rows = cluster.nodes[2].ctl().run(&["rebalance", "status"]).await.ok();
         let row = &rows[0];
         if row["state"] == "off" && row["moved"] == 20 { Ok(()) } else { Err(row.to_string()) }
@@ -280,7 +280,7 @@ async fn a_rebalance_sends_away_what_is_above_the_average_and_no_more() {
     let mut first_choices = std::collections::BTreeMap::new();
     let mut stayed = 0;
     for client in &mut skewed {
-        match client.fence_or_close().await {
+        match client.ping_or_close().await {
             None => stayed += 1,
             Some(code) => {
                 assert_eq!(code, Some(USE_ANOTHER_SERVER));
@@ -301,7 +301,7 @@ async fn node_is_ready_after_joining() {
     let options = NodeOptions::clustered("n1", &[silent]).set("cluster.join_timeout", "2s");
     let mut node = Node::launch(options.set("health.listen", &health.to_string()));
     let mut seen = vec![];
-    eventually(SOON, "it is ready", async || {
+    eventually(MAX_WAIT, "it is ready", async || {
         let answer = get(health, "/readyz").await;
         if let Some((status, why)) = &answer
             && seen.last() != Some(why)
@@ -338,25 +338,27 @@ async fn node_is_ready_after_joining() {
 }
 
 #[tokio::test]
-async fn connections_for_health_checks_are_bounded_and_free_again() {
-    let node = Node::start(NodeOptions::alone("n1").set("health.listen", "127.0.0.1:0")).await;
+async fn health_connections_are_limited() {
+    let node = Node::start(NodeOptions::single("n1").set("health.listen", "127.0.0.1:0")).await;
     let mut idle = vec![];
     for _ in 0..64 {
         idle.push(tokio::net::TcpStream::connect(node.health()).await.unwrap());
     }
-    eventually(SOON, "the 65th is closed without an answer", async || match get(node.health(), "/livez").await {
+    eventually(MAX_WAIT, "the 65th is closed without an answer", async || match get(node.health(), "/livez").await {
         None => Ok(()),
         Some(answer) => Err(format!("{answer:?}")),
     })
     .await;
     drop(idle);
-    eventually(SOON, "there is room again", async || get(node.health(), "/livez").await.map(drop).ok_or(String::new()))
-        .await;
+    eventually(MAX_WAIT, "there is room again", async || {
+        get(node.health(), "/livez").await.map(drop).ok_or(String::new())
+    })
+    .await;
 }
 
 #[tokio::test]
-async fn all_nodes_agree_about_routes_and_status_says_how_each_is() {
-    let cluster = Cluster::start_with(3, served).await;
+async fn route_check_and_status_cover_all_nodes() {
+    let cluster = Cluster::start_with(3, with_health_checks).await;
     let mut subscriber = Raw::connect(cluster.nodes[1].mqtt(), &Connect::v5("subscriber")).await;
     for number in 0..50 {
         subscriber.subscribe(&format!("rows/{number}/+"), 1).await;

@@ -1,6 +1,6 @@
 //! Rules from the configuration in a cluster.
 
-use tests::cluster::{Cluster, MEMBERSHIP, metric};
+use tests::cluster::{CONVERGE_TIMEOUT, Cluster, metric};
 use tests::node::NodeOptions;
 use tests::packet::Connect;
 use tests::raw::Raw;
@@ -26,21 +26,23 @@ async fn event_rules_report_the_clients_of_a_failed_node() {
     let sql = "SELECT coalesce(reason, node) AS line FROM \"$events/client/+\" WHERE clientid = 'device'";
     let mut cluster =
         Cluster::start_with(3, |options| with_rule(options.set("persistence.backend", "disk"), sql)).await;
-    let failing = tests::wait::eventually(MEMBERSHIP, "a node has the events and all have replicas", async || {
-        let mut has_events = None;
-        for (place, node) in cluster.nodes.iter().enumerate() {
-            let stats = node.ctl().run(&["broker", "stats", "--node", node.name()]).await.ok();
-            if stats["store.copies"] != 1 {
-                return Err(stats.to_string());
+    let failing =
+        tests::wait::eventually(CONVERGE_TIMEOUT, "a node has the events and all have replicas", async || {
+            let mut has_events = None;
+            for (place, node) in cluster.nodes.iter().enumerate() {
+                let stats = node.ctl().run(&["broker", "stats", "--node", node.name()]).await.ok();
+                if stats["store.copies"] != 1 {
+                    return Err(stats.to_string());
+                }
+                let bridges = node.ctl().run(&["bridges", "list", "--node", node.name()]).await.stdout;
+                has_events = has_events.or(bridges.contains("\"up\"").then_some(place));
             }
-            let bridges = node.ctl().run(&["bridges", "list", "--node", node.name()]).await.stdout;
-            has_events = has_events.or(bridges.contains("\"up\"").then_some(place));
-        }
-        has_events.ok_or_else(String::new)
-    })
-    .await;
-    let mut subscriber =
-        Raw::connect(cluster.nodes[(failing + 1) % 3].mqtt(), &Connect::v5("subscriber")).await.patient(MEMBERSHIP);
+            has_events.ok_or_else(String::new)
+        })
+        .await;
+    let mut subscriber = Raw::connect(cluster.nodes[(failing + 1) % 3].mqtt(), &Connect::v5("subscriber"))
+        .await
+        .timeout(CONVERGE_TIMEOUT);
     subscriber.subscribe("seen", 1).await;
     let _device = Raw::connect(cluster.nodes[failing].mqtt(), &Connect::v5("device")).await;
     let name = cluster.nodes[failing].name().to_owned();

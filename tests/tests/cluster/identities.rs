@@ -6,7 +6,7 @@ use tests::node::Node;
 use tests::packet::Connect;
 use tests::raw::Raw;
 use tests::tokens::Tokens;
-use tests::wait::{SOON, eventually};
+use tests::wait::{MAX_WAIT, eventually};
 
 async fn start() -> Cluster {
     Cluster::start_with(3, |options| options.set("auth.identities", "true")).await
@@ -16,12 +16,12 @@ fn text(value: &Value, name: &str) -> String {
     value[name].as_str().unwrap_or_else(|| panic!("no {name} in {value}")).to_owned()
 }
 
-async fn code(node: &Node, name: &str, secret: &str) -> u8 {
+async fn connack_code(node: &Node, name: &str, secret: &str) -> u8 {
     Raw::try_connect(node.mqtt(), &Connect::v5(name).login(name, secret)).await.1.code
 }
 
 #[tokio::test]
-async fn identity_works_and_ends_on_every_node() {
+async fn user_and_revocation_apply_on_every_node() {
     let cluster = start().await;
     let [first, second, third] = &cluster.nodes[..] else { panic!("three nodes") };
     let added = first.ctl().run(&["users", "add", "pump"]).await.ok();
@@ -33,36 +33,36 @@ async fn identity_works_and_ends_on_every_node() {
     assert_eq!(closed, 1, "the command ends when it is closed: {revoked}");
     assert_eq!(client.expect_close().await, Some(0x87));
     for node in &cluster.nodes {
-        assert_eq!(code(node, "pump", &secret).await, 0x86);
+        assert_eq!(connack_code(node, "pump", &secret).await, 0x86);
     }
 }
 
 #[tokio::test]
 async fn revoked_tokens_close_connections_everywhere() {
     let tokens = Tokens::default();
-    let cluster = Cluster::start_with(2, |options| tokens.trusted_by(options)).await;
+    let cluster = Cluster::start_with(2, |options| tokens.configure(options)).await;
     let [first, second] = &cluster.nodes[..] else { panic!("two nodes") };
-    let token = tokens.of("pump", Some(-5));
+    let token = tokens.issue("pump", Some(-5));
     let mut client = Raw::connect(second.mqtt(), &Connect::v5("pump").login("pump", &token)).await;
     let revoked = first.ctl().run(&["users", "revoke", "pump", "--tokens-before", "now"]).await.ok();
     assert_eq!(revoked["nodes"][1]["closed"], 1, "the command ends when it is closed: {revoked}");
     assert_eq!(client.expect_close().await, Some(0x87));
-    assert_eq!((code(first, "pump", &token).await, code(second, "pump", &token).await), (0x86, 0x86));
+    assert_eq!((connack_code(first, "pump", &token).await, connack_code(second, "pump", &token).await), (0x86, 0x86));
 }
 
 #[tokio::test]
 async fn returned_node_applies_missed_revocations() {
-    away_for(20).await;
+    check_catch_up(20).await;
 }
 
 /// Has enough users that one rotation needs several batches.
 #[tokio::test]
 #[ignore = "takes a minute"]
 async fn returned_node_accepts_hundreds_of_rotations() {
-    away_for(500).await;
+    check_catch_up(500).await;
 }
 
-async fn away_for(devices: usize) {
+async fn check_catch_up(devices: usize) {
     let cluster = start().await;
     let [first, _, third] = &cluster.nodes[..] else { panic!("three nodes") };
     first.ctl().run(&["groups", "set", "sensors"]).await.ok();
@@ -74,7 +74,7 @@ async fn away_for(devices: usize) {
             let (ctl, name) = (first.ctl(), name.clone());
             async move { text(&ctl.run(&["users", "add", &name, "--group", "sensors"]).await.ok(), "secret") }
         };
-        tests::wait::all_of(some.iter().map(add)).await;
+        tests::wait::spawn_all(some.iter().map(add)).await;
     }
     let directory = tempfile::tempdir().unwrap();
     let secrets = |file: &str| -> Vec<(String, String)> {
@@ -89,21 +89,21 @@ async fn away_for(devices: usize) {
     assert_eq!(rotate("old").await.code, 0);
 
     let mut client = Raw::connect(third.mqtt(), &Connect::v5("thief").login("thief", &thief)).await;
-    third.stop();
+    third.pause();
     let revoked = first.ctl().run(&["users", "revoke", "thief", "--all"]).await;
     assert!(revoked.code == 3 && revoked.stderr.contains(third.name()), "{}: {}", revoked.code, revoked.stderr);
     let rotated = rotate("new").await;
     assert!([0, 3].contains(&rotated.code), "{}", rotated.stderr);
-    third.cont();
+    third.resume();
 
     assert_eq!(client.expect_close().await, Some(0x87));
-    assert_eq!(code(third, "thief", &thief).await, 0x86);
+    assert_eq!(connack_code(third, "thief", &thief).await, 0x86);
     let (old, new) = (secrets("old"), secrets("new"));
     assert_eq!((old.len(), new.len()), (devices, devices));
     for (at, ((name, old), (_, new))) in old.iter().zip(&new).enumerate() {
         let node = &cluster.nodes[at % 3];
-        assert_eq!(code(node, name, old).await, 0, "{name} has not got the new secret yet");
-        eventually(SOON, "the new secret is taken too", async || match code(node, name, new).await {
+        assert_eq!(connack_code(node, name, old).await, 0, "{name} has not got the new secret yet");
+        eventually(MAX_WAIT, "the new secret is taken too", async || match connack_code(node, name, new).await {
             0 => Ok(()),
             code => Err(format!("{name}: {code:#x}")),
         })

@@ -10,7 +10,7 @@ use tests::cluster::Cluster;
 use tests::packet::{Connect, PublishOut, Version, acknowledge};
 use tests::raw::Raw;
 use tests::read::Packet;
-use tests::seed::Seeded;
+use tests::seed::Rng;
 use tests::wait::{eventually, within};
 
 /// Messages of each publisher on a surviving node.
@@ -18,7 +18,7 @@ const MESSAGES: u32 = 600;
 const TOPICS: u32 = 3;
 const WINDOW: usize = 8;
 /// An acknowledgement may wait until the killed node is declared down.
-const PATIENCE: Duration = Duration::from_secs(60);
+const ACK_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The messages of one subscriber: numbers by topic, in the order of their first arrival.
 type Received = Arc<Mutex<BTreeMap<String, Vec<u32>>>>;
@@ -36,7 +36,7 @@ async fn publish_load(mut client: Raw, name: String, acknowledged: Arc<AtomicU32
             open.insert(id, (topic, next));
             next += 1;
         }
-        match client.next_or_end().await {
+        match client.next_packet().await {
             Some(Packet::Puback(id, 0)) => {
                 done.push(open.remove(&id).expect("an acknowledgement of what was sent"));
                 acknowledged.fetch_add(1, Ordering::Relaxed);
@@ -49,7 +49,7 @@ async fn publish_load(mut client: Raw, name: String, acknowledged: Arc<AtomicU32
 }
 
 async fn subscribe_load(mut client: Raw, received: Received) {
-    while let Some(packet) = client.next_or_end().await {
+    while let Some(packet) = client.next_packet().await {
         let Packet::Publish(publish) = packet else { continue };
         client.send(&acknowledge(0x40, publish.id)).await;
         let number = u32::from_be_bytes(publish.payload.as_slice().try_into().expect("four bytes"));
@@ -63,7 +63,7 @@ async fn subscribe_load(mut client: Raw, received: Received) {
 
 async fn start_subscriber(cluster: &Cluster, node: usize) -> Received {
     let connect = Connect::v311(&format!("subscriber{node}"));
-    let mut client = Raw::connect(cluster.nodes[node].mqtt(), &connect).await.patient(PATIENCE);
+    let mut client = Raw::connect(cluster.nodes[node].mqtt(), &connect).await.timeout(ACK_TIMEOUT);
     assert_eq!(client.subscribe("load/#", 1).await, 1);
     let received = Received::default();
     tokio::spawn(subscribe_load(client, received.clone()));
@@ -71,7 +71,7 @@ async fn start_subscriber(cluster: &Cluster, node: usize) -> Received {
 }
 
 async fn assert_all_arrive(acknowledged: &[(String, u32)], received: &Received, who: &str) {
-    eventually(PATIENCE, &format!("{who} has all that was acknowledged"), async || {
+    eventually(ACK_TIMEOUT, &format!("{who} has all that was acknowledged"), async || {
         let received = received.lock().unwrap();
         let has = |(topic, number): &&(String, u32)| received.get(topic).is_some_and(|all| all.contains(number));
         let missing: BTreeSet<_> = acknowledged.iter().filter(|message| !has(message)).collect();
@@ -91,8 +91,8 @@ fn assert_in_order(received: &Received, who: &str) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn no_acknowledged_message_is_missing_at_a_node_that_lives() {
-    let mut chance = Seeded::announce("kill one node");
+async fn surviving_nodes_get_all_acknowledged_messages() {
+    let mut chance = Rng::from_env("kill one node");
     let mut cluster = Cluster::start(3).await;
     let victim = chance.below(3);
     let survivors: Vec<usize> = (0..3).filter(|node| *node != victim).collect();
@@ -104,11 +104,11 @@ async fn no_acknowledged_message_is_missing_at_a_node_that_lives() {
     let mut publishers = vec![];
     for number in 0..6 {
         let name = format!("publisher{number}");
-        let client = Raw::connect(cluster.nodes[number % 3].mqtt(), &Connect::v311(&name)).await.patient(PATIENCE);
+        let client = Raw::connect(cluster.nodes[number % 3].mqtt(), &Connect::v311(&name)).await.timeout(ACK_TIMEOUT);
         publishers.push(tokio::spawn(publish_load(client, name, acknowledged.clone())));
     }
     let when = 200 + chance.below(1500) as u32;
-    eventually(PATIENCE, "enough is acknowledged", async || {
+    eventually(ACK_TIMEOUT, "enough is acknowledged", async || {
         let so_far = acknowledged.load(Ordering::Relaxed);
         if so_far >= when { Ok(()) } else { Err(format!("{so_far} of {when}")) }
     })
@@ -118,7 +118,8 @@ async fn no_acknowledged_message_is_missing_at_a_node_that_lives() {
 
     let mut all = vec![];
     for (number, publisher) in publishers.into_iter().enumerate() {
-        let done = within(2 * PATIENCE, "a publisher ends", publisher).await.expect("a publisher that did not panic");
+        let done =
+            within(2 * ACK_TIMEOUT, "a publisher ends", publisher).await.expect("a publisher that did not panic");
         let is_on_a_survivor = number % 3 != victim;
         assert!(!is_on_a_survivor || done.len() == MESSAGES as usize, "publisher{number}: {} done", done.len());
         all.extend(done);

@@ -7,15 +7,15 @@ use std::time::Duration;
 use store::contract::redis::Server;
 use tests::cluster::{Cluster, metric, wait_for_states};
 use tests::node::NodeOptions;
-use tests::packet::{Connect, Will, property_four};
+use tests::packet::{Connect, Will, property_u32};
 use tests::raw::Raw;
 
 /// Timeout until a node counts as down, and for the longest delay here.
-const PATIENCE: Duration = Duration::from_secs(30);
+const WILL_TIMEOUT: Duration = Duration::from_secs(30);
 const CLIENTS: usize = 9;
 /// The delay of a will in seconds. All clients must connect within this time, or their own node sends the will before
 /// it is killed.
-const LATER: u32 = 8;
+const WILL_DELAY: u32 = 8;
 
 async fn cluster(server: Option<&Server>) -> Cluster {
     let options = |options: NodeOptions| {
@@ -33,15 +33,15 @@ async fn cluster(server: Option<&Server>) -> Cluster {
 
 async fn watcher(cluster: &Cluster, node: usize) -> Raw {
     let connect = Connect::v5(&format!("watcher{node}"));
-    let mut watcher = Raw::connect(cluster.nodes[node].mqtt(), &connect).await.patient(PATIENCE);
+    let mut watcher = Raw::connect(cluster.nodes[node].mqtt(), &connect).await.timeout(WILL_TIMEOUT);
     assert_eq!(watcher.subscribe("will/#", 1).await, 1);
     watcher
 }
 
 /// A client with a persistent session, and with a will that has this delay in seconds.
-fn mortal(client: &str, delay: u32) -> Connect {
+fn with_will(client: &str, delay: u32) -> Connect {
     let mut will = Will::new(&format!("will/{client}"), client);
-    will.properties = property_four(0x18, delay);
+    will.properties = property_u32(0x18, delay);
     Connect::v5(client).persistent().will(will)
 }
 
@@ -69,7 +69,7 @@ async fn paused_node_sends_no_second_will() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn neither_does_one_whose_sessions_were_adopted_meanwhile() {
+async fn no_second_will_after_adoption() {
     check_stop(Some(&Server::start())).await;
 }
 
@@ -80,23 +80,23 @@ async fn check_kill(server: Option<&Server>) {
     let mut clients = vec![];
     let mut expected: BTreeMap<String, usize> = BTreeMap::new();
     for number in 0..CLIENTS {
-        for (client, delay) in [(format!("now{number}"), 0), (format!("later{number}"), LATER)] {
-            clients.push(Raw::connect(victim, &mortal(&client, delay)).await);
+        for (client, delay) in [(format!("now{number}"), 0), (format!("later{number}"), WILL_DELAY)] {
+            clients.push(Raw::connect(victim, &with_will(&client, delay)).await);
             expected.insert(format!("will/{client}"), 1);
         }
         let old = format!("old{number}");
         let connect = Connect::v311(&old).will(Will::new(&format!("will/{old}"), "gone"));
         clients.push(Raw::connect(victim, &connect).await);
         expected.insert(format!("will/{old}"), 1);
-        Raw::connect(victim, &mortal(&format!("left{number}"), 0)).await.disconnect().await;
+        Raw::connect(victim, &with_will(&format!("left{number}"), 0)).await.disconnect().await;
         // If this will were sent, it would arrive before those of `later`.
-        clients.push(Raw::connect(victim, &mortal(&format!("back{number}"), 2)).await);
-        Raw::connect(victim, &mortal(&format!("waits{number}"), LATER)).await.abandon();
+        clients.push(Raw::connect(victim, &with_will(&format!("back{number}"), 2)).await);
+        Raw::connect(victim, &with_will(&format!("waits{number}"), WILL_DELAY)).await.abort();
         expected.insert(format!("will/waits{number}"), 1);
     }
     // The other nodes know everything that was sent before this answer.
-    let mut last = Raw::connect(victim, &mortal("last", 0)).await;
-    last.fence().await;
+    let mut last = Raw::connect(victim, &with_will("last", 0)).await;
+    last.ping().await;
     expected.insert("will/last".into(), 1);
     cluster.nodes[2].kill9();
     let mut connecting = tokio::task::JoinSet::new();
@@ -131,19 +131,19 @@ async fn check_stop(server: Option<&Server>) {
     let mut watchers = [watcher(&cluster, 0).await, watcher(&cluster, 1).await];
     let mut clients = vec![];
     for number in 0..CLIENTS {
-        clients.push(Raw::connect(stopped.mqtt(), &mortal(&format!("pump{number}"), 0)).await);
+        clients.push(Raw::connect(stopped.mqtt(), &with_will(&format!("pump{number}"), 0)).await);
     }
-    stopped.stop();
+    stopped.pause();
     for watcher in &mut watchers {
         let wills = next_wills(watcher, CLIENTS).await;
         assert_eq!(wills.len(), CLIENTS, "each once: {wills:?}");
     }
-    stopped.cont();
+    stopped.resume();
     for node in &cluster.nodes {
         wait_for_states(node, &[("n1", "up"), ("n2", "up"), ("n3", "up")]).await;
     }
     let mut there = watcher(&cluster, 2).await;
-    clients.into_iter().for_each(Raw::abandon);
+    clients.into_iter().for_each(Raw::abort);
     if server.is_none() {
         let wills = next_wills(&mut there, CLIENTS).await;
         assert_eq!(wills.len(), CLIENTS, "who had not got them gets them: {wills:?}");

@@ -5,7 +5,7 @@ use std::net::SocketAddr;
 use tests::cluster::{Cluster, metric};
 use tests::packet::Connect;
 use tests::raw::Raw;
-use tests::wait::all_of;
+use tests::wait::spawn_all;
 
 const NODES: usize = 15;
 const PAIRS: usize = 30;
@@ -27,7 +27,7 @@ async fn suback_holds_on_many_nodes() {
     let adjust = |node: tests::node::NodeOptions| node.set("node.workers", "1");
     let cluster = Cluster::start_with(NODES, adjust).await;
     let mqtt = |node: usize| cluster.nodes[node].mqtt();
-    all_of((0..PAIRS).map(|pair| subscribe_and_publish(pair, mqtt(pair % 3), mqtt(3 + pair % (NODES - 3))))).await;
+    spawn_all((0..PAIRS).map(|pair| subscribe_and_publish(pair, mqtt(pair % 3), mqtt(3 + pair % (NODES - 3))))).await;
     for node in &cluster.nodes[..3] {
         assert_eq!(metric(node, "cluster.suback.timed_out").await, 0, "every peer acknowledged the rows in time");
     }

@@ -1,11 +1,13 @@
 //! Clusters of real processes: discovery, shared state, and node failures.
 #![allow(clippy::unwrap_used, clippy::expect_used)]
 
+mod alarms;
 mod bans;
 mod basic;
 mod bridges;
 mod churn;
 mod client_rules;
+mod clock_skew;
 mod discovery;
 mod drain;
 mod event_rules;
@@ -13,9 +15,7 @@ mod identities;
 mod kill_one_node;
 mod kill_wills;
 mod large;
-mod late_clock;
 mod offline_members;
-mod old_wills;
 mod otel;
 mod presence;
 mod retain;
@@ -23,6 +23,6 @@ mod rolling_restart;
 mod routes_storm;
 mod rules_stored;
 mod secrets;
+mod stale_wills;
 mod tickets;
-mod troubles;
 mod versions;

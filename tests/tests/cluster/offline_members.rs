@@ -2,11 +2,11 @@
 
 use std::collections::BTreeSet;
 
-use tests::cluster::{Cluster, MEMBERSHIP};
+use tests::cluster::{CONVERGE_TIMEOUT, Cluster};
 use tests::node::{Node, NodeOptions};
-use tests::packet::{Connect, property_two};
+use tests::packet::{Connect, property_u16};
 use tests::raw::Raw;
-use tests::wait::{SOON, eventually};
+use tests::wait::{MAX_WAIT, eventually};
 
 /// More than fit into the queue of one member.
 const JOBS: usize = 90;
@@ -17,22 +17,22 @@ fn options(options: NodeOptions, backend: &str) -> NodeOptions {
 }
 
 async fn member(node: &Node, id: &str) -> Raw {
-    let connect = Connect::v5(id).persistent().property(property_two(RECEIVE_MAXIMUM, 1));
-    let mut member = Raw::connect(node.mqtt(), &connect).await.patient(MEMBERSHIP);
+    let connect = Connect::v5(id).persistent().property(property_u16(RECEIVE_MAXIMUM, 1));
+    let mut member = Raw::connect(node.mqtt(), &connect).await.timeout(CONVERGE_TIMEOUT);
     member.subscribe("$share/workers/jobs", 2).await;
     member
 }
 
-async fn leave_jobs(node: &Node) {
+async fn queue_jobs(node: &Node) {
     for id in ["a", "b", "c"] {
         member(node, id).await.disconnect().await;
-        eventually(SOON, "the member is offline", async || {
+        eventually(MAX_WAIT, "the member is offline", async || {
             let session = node.ctl().run(&["sessions", "show", id]).await;
             if session.json["connected"] == false { Ok(()) } else { Err(session.stdout) }
         })
         .await;
     }
-    let mut publisher = Raw::connect(node.mqtt(), &Connect::v5("publisher")).await.patient(MEMBERSHIP);
+    let mut publisher = Raw::connect(node.mqtt(), &Connect::v5("publisher")).await.timeout(CONVERGE_TIMEOUT);
     for job in 0..JOBS {
         publisher.publish("jobs", job.to_string().as_bytes(), 1 + (job % 2) as u8).await;
     }
@@ -48,15 +48,15 @@ async fn assert_gets_each_job_once(node: &Node, id: &str) {
 
 #[tokio::test]
 async fn returning_member_gets_the_jobs_of_the_others() {
-    let node = Node::start(options(NodeOptions::alone("n1"), "memory")).await;
-    leave_jobs(&node).await;
+    let node = Node::start(options(NodeOptions::single("n1"), "memory")).await;
+    queue_jobs(&node).await;
     assert_gets_each_job_once(&node, "a").await;
 }
 
 #[tokio::test]
 async fn new_member_gets_the_jobs_after_a_restart() {
-    let mut node = Node::start(options(NodeOptions::alone("n1"), "disk")).await;
-    leave_jobs(&node).await;
+    let mut node = Node::start(options(NodeOptions::single("n1"), "disk")).await;
+    queue_jobs(&node).await;
     node.restart().await;
     assert_gets_each_job_once(&node, "new").await;
 }
@@ -65,7 +65,7 @@ async fn new_member_gets_the_jobs_after_a_restart() {
 async fn member_on_another_node_gets_the_jobs() {
     for backend in ["memory", "disk"] {
         let cluster = Cluster::start_with(2, |node| options(node, backend)).await;
-        leave_jobs(&cluster.nodes[0]).await;
+        queue_jobs(&cluster.nodes[0]).await;
         assert_gets_each_job_once(&cluster.nodes[1], "new").await;
     }
 }
@@ -73,7 +73,7 @@ async fn member_on_another_node_gets_the_jobs() {
 #[tokio::test]
 async fn member_gets_the_jobs_of_a_stopped_node() {
     let mut cluster = Cluster::start_with(2, |node| options(node, "disk")).await;
-    leave_jobs(&cluster.nodes[0]).await;
+    queue_jobs(&cluster.nodes[0]).await;
     cluster.nodes[0].terminate().await;
     assert_gets_each_job_once(&cluster.nodes[1], "new").await;
 }

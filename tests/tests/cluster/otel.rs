@@ -12,7 +12,7 @@ use proto::otlp::{ExportMetricsServiceRequest, ExportTraceServiceRequest, KeyVal
 use tests::cluster::{Cluster, wait_for_routes};
 use tests::packet::{Connect, PublishOut, Version, user_property};
 use tests::raw::Raw;
-use tests::wait::{SOON, eventually};
+use tests::wait::{MAX_WAIT, eventually};
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::task::JoinHandle;
@@ -33,7 +33,7 @@ impl Collector {
         let task = tokio::spawn(async move {
             while let Ok((stream, _)) = listener.accept().await {
                 // A node that stops may break its request off.
-                if let Some(post) = take(stream).await {
+                if let Some(post) = read_request(stream).await {
                     taken.lock().unwrap().push(post);
                 }
             }
@@ -80,7 +80,7 @@ impl Drop for Collector {
     }
 }
 
-async fn take(stream: TcpStream) -> Option<(String, Vec<u8>)> {
+async fn read_request(stream: TcpStream) -> Option<(String, Vec<u8>)> {
     let (mut stream, mut path, mut length) = (BufReader::new(stream), String::new(), 0);
     loop {
         let mut line = String::new();
@@ -138,7 +138,7 @@ async fn collector_sees_message_trace_and_metrics() {
     panel.receive().await;
 
     let trace = 0x0af7_6519_16cd_43dd_8448_eb21_1c80_319c_u128.to_be_bytes();
-    let spans = eventually(SOON, "three steps", async || {
+    let spans = eventually(MAX_WAIT, "three steps", async || {
         let spans = collector.spans(&trace);
         if spans.len() == 3 { Ok(spans) } else { Err(format!("{spans:?}")) }
     })
@@ -153,7 +153,7 @@ async fn collector_sees_message_trace_and_metrics() {
     assert_eq!(text(&deliver.attributes, "messaging.destination.name"), "plant/1");
     assert_eq!(text(&deliver.attributes, "mqtt.sent"), "1");
 
-    eventually(SOON, "figures of both", async || {
+    eventually(MAX_WAIT, "figures of both", async || {
         let received = collector.counter("brokerd.packets.publish.received");
         if received == BTreeMap::from([("n1".into(), 1), ("n2".into(), 0)]) {
             Ok(())
@@ -165,7 +165,7 @@ async fn collector_sees_message_trace_and_metrics() {
 
     // Without a collector, there is an alarm, but messages continue to flow.
     drop(collector);
-    eventually(SOON, "status names it", async || {
+    eventually(MAX_WAIT, "status names it", async || {
         let status = first.ctl().run(&["status"]).await.ok();
         let alarms = status["alarms"].as_array().cloned().unwrap_or_default();
         let is_it = |alarm: &serde_json::Value| {

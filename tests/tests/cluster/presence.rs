@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use serde_json::Value;
-use tests::cluster::{Cluster, MEMBERSHIP};
+use tests::cluster::{CONVERGE_TIMEOUT, Cluster};
 use tests::packet::Connect;
 use tests::raw::Raw;
 
@@ -15,7 +15,7 @@ async fn cluster() -> Cluster {
 
 async fn watcher(cluster: &Cluster, node: usize) -> Raw {
     let connect = Connect::v5(&format!("watcher{node}"));
-    let mut watcher = Raw::connect(cluster.nodes[node].mqtt(), &connect).await.patient(MEMBERSHIP);
+    let mut watcher = Raw::connect(cluster.nodes[node].mqtt(), &connect).await.timeout(CONVERGE_TIMEOUT);
     assert_eq!(watcher.subscribe("$presence/+", 1).await, 1);
     watcher
 }

@@ -6,22 +6,22 @@ use std::net::SocketAddr;
 use tests::cluster::{Cluster, metric};
 use tests::mosquitto::{self, Subscriber};
 use tests::node::Node;
-use tests::packet::{Connect, PublishOut, Version, Will, property_four};
+use tests::packet::{Connect, PublishOut, Version, Will, property_u32};
 use tests::raw::Raw;
 use tests::read::Packet;
 use tests::sandbox::Sandbox;
-use tests::wait::{SOON, eventually};
+use tests::wait::{MAX_WAIT, eventually};
 
 /// The messages that a new subscriber gets at once, as `topic=payload`, sorted by topic.
 async fn retained(address: SocketAddr, filter: &str) -> Vec<String> {
-    let mut client = Raw::connect(address, &Connect::v5("looks")).await.patient(SOON * 3);
+    let mut client = Raw::connect(address, &Connect::v5("looks")).await.timeout(MAX_WAIT * 3);
     client.subscribe(filter, 1).await;
     let (mut found, mut silences) = (Vec::new(), 0);
     // The messages arrive at the pace of the acknowledgements. Stop when two PINGREQs in a row are answered without a
     // message before.
     while silences < 2 {
         silences += 1;
-        for packet in client.fence().await {
+        for packet in client.ping().await {
             let Packet::Publish(publish) = packet else { panic!("a PUBLISH was expected: {packet:?}") };
             client.complete(&publish).await;
             // Ignore live messages, which were not retained.
@@ -35,7 +35,7 @@ async fn retained(address: SocketAddr, filter: &str) -> Vec<String> {
 
 async fn wait_for(addresses: &[SocketAddr], filter: &str, expected: &[&str]) {
     for address in addresses {
-        eventually(SOON * 3, &format!("{address} retains {expected:?}"), async || {
+        eventually(MAX_WAIT * 3, &format!("{address} retains {expected:?}"), async || {
             let found = retained(*address, filter).await;
             if found == expected { Ok(()) } else { Err(format!("{found:?}")) }
         })
@@ -84,7 +84,7 @@ async fn retained_keep_properties_across_nodes() {
     let got = subscriber.receive().await;
     assert_eq!((got.qos, got.retain, got.text()), (2, true, "2"));
     let mut expiring = PublishOut::new("with/expiry", b"x", 0, 0).retained();
-    expiring.properties = property_four(2, 60);
+    expiring.properties = property_u32(2, 60);
     publisher.send(&expiring.encode(Version::V5)).await;
     wait_for(&[cluster.nodes[1].mqtt()], "with/expiry", &["with/expiry=x"]).await;
 }
@@ -116,7 +116,7 @@ async fn retained_wills_and_delayed_reach_all_nodes() {
     let mut will = Will::new("will/1", "gone");
     will.retain = true;
     let client = Raw::connect(cluster.nodes[0].mqtt(), &Connect::v5("dies").will(will)).await;
-    client.abandon();
+    client.abort();
     let mut publisher = Raw::connect(cluster.nodes[0].mqtt(), &Connect::v5("publisher")).await;
     publisher.publish_retained("$delayed/1/will/2", b"late", 1).await;
     wait_for(&addresses(&cluster.nodes), "will/#", &["will/1=gone", "will/2=late"]).await;
@@ -140,7 +140,7 @@ async fn mosquitto_clients_get_retained_on_any_node() {
 #[tokio::test]
 async fn killed_node_catches_up_on_retained() {
     let mut cluster = Cluster::start(2).await;
-    let mut publisher = Raw::connect(cluster.nodes[0].mqtt(), &Connect::v5("publisher")).await.patient(SOON * 3);
+    let mut publisher = Raw::connect(cluster.nodes[0].mqtt(), &Connect::v5("publisher")).await.timeout(MAX_WAIT * 3);
     for number in 0..500 {
         publisher.publish_retained(&format!("k/{number}"), b"before", 1).await;
     }
@@ -154,10 +154,10 @@ async fn killed_node_catches_up_on_retained() {
 }
 
 #[tokio::test]
-async fn a_node_with_a_disk_repairs_by_what_it_missed_alone() {
+async fn disk_node_fetches_only_missed_changes() {
     let disk = |options: tests::node::NodeOptions| options.set("persistence.backend", "disk");
     let mut cluster = Cluster::start_with(2, disk).await;
-    let mut publisher = Raw::connect(cluster.nodes[0].mqtt(), &Connect::v5("publisher")).await.patient(SOON * 3);
+    let mut publisher = Raw::connect(cluster.nodes[0].mqtt(), &Connect::v5("publisher")).await.timeout(MAX_WAIT * 3);
     for number in 0..200 {
         publisher.publish_retained(&format!("d/{number}"), b"before", 1).await;
     }
@@ -179,8 +179,8 @@ async fn a_node_with_a_disk_repairs_by_what_it_missed_alone() {
 async fn retained_sets_converge_after_partition() {
     let sandbox = Sandbox::start(2).await;
     let nodes = [sandbox.nodes[0].mqtt, sandbox.nodes[1].mqtt];
-    let mut near = Raw::connect(nodes[0], &Connect::v5("near")).await.patient(SOON * 3);
-    let mut far = Raw::connect(nodes[1], &Connect::v5("far")).await.patient(SOON * 3);
+    let mut near = Raw::connect(nodes[0], &Connect::v5("near")).await.timeout(MAX_WAIT * 3);
+    let mut far = Raw::connect(nodes[1], &Connect::v5("far")).await.timeout(MAX_WAIT * 3);
     for topic in ["c/both", "c/deleted", "c/stays"] {
         near.publish_retained(topic, b"before", 1).await;
     }

@@ -11,36 +11,36 @@ use tests::cluster::{Cluster, wait_for_states};
 use tests::packet::{Connect, PublishOut, Version};
 use tests::raw::Raw;
 use tests::read::{Connack, Packet};
-use tests::wait::{SOON, eventually};
+use tests::wait::{MAX_WAIT, eventually};
 
 #[derive(Default)]
-struct Seen {
+struct Stats {
     acked: Mutex<BTreeSet<u32>>,
     /// By subscriber.
     received: [Mutex<BTreeSet<u32>>; 3],
     /// CONNECTs of subscribers that were answered with Session Present 1.
     resumed: AtomicU32,
     /// CONNECTs that were answered with Session Present 0, except for the first of each subscriber.
-    begun_anew: AtomicU32,
+    lost_sessions: AtomicU32,
     /// Attempts at which no node accepted a client.
-    homeless: AtomicU32,
+    failed_connects: AtomicU32,
     is_over: AtomicBool,
 }
 
 /// Connects to the first node that accepts, beginning with number `from`.
-async fn connect(nodes: &[SocketAddr], from: usize, connect: &Connect, seen: &Seen) -> (Raw, Connack) {
+async fn connect(nodes: &[SocketAddr], from: usize, connect: &Connect, seen: &Stats) -> (Raw, Connack) {
     loop {
         for at in 0..nodes.len() {
             let address = nodes[(from + at) % nodes.len()];
-            let Some(mut client) = Raw::open_if_there(address, Version::V5).await else { continue };
+            let Some(mut client) = Raw::try_open(address, Version::V5).await else { continue };
             client.send(&connect.encode()).await;
-            if let Some(Packet::Connack(connack)) = client.next_or_end().await
+            if let Some(Packet::Connack(connack)) = client.next_packet().await
                 && connack.code == 0
             {
-                return (client.patient(Duration::from_secs(30)), connack);
+                return (client.timeout(Duration::from_secs(30)), connack);
             }
         }
-        seen.homeless.fetch_add(1, Ordering::SeqCst);
+        seen.failed_connects.fetch_add(1, Ordering::SeqCst);
         tokio::task::yield_now().await;
     }
 }
@@ -54,12 +54,12 @@ async fn subscribe(node: SocketAddr, who: usize) {
 }
 
 /// Receives the messages of its session on any node, and never subscribes again.
-async fn receive(nodes: Vec<SocketAddr>, who: usize, seen: Arc<Seen>) {
+async fn receive(nodes: Vec<SocketAddr>, who: usize, seen: Arc<Stats>) {
     loop {
         let (mut client, connack) = connect(&nodes, 0, &Connect::v5(NAMES[who]).persistent(), &seen).await;
-        let count = if connack.session_present { &seen.resumed } else { &seen.begun_anew };
+        let count = if connack.session_present { &seen.resumed } else { &seen.lost_sessions };
         count.fetch_add(1, Ordering::SeqCst);
-        while let Some(packet) = client.next_or_end().await {
+        while let Some(packet) = client.next_packet().await {
             if let Packet::Publish(publish) = packet {
                 let number = u32::from_be_bytes(publish.payload.clone().try_into().unwrap());
                 seen.received[who].lock().unwrap().insert(number);
@@ -69,14 +69,14 @@ async fn receive(nodes: Vec<SocketAddr>, who: usize, seen: Arc<Seen>) {
     }
 }
 
-async fn publish(nodes: Vec<SocketAddr>, seen: Arc<Seen>) {
+async fn publish(nodes: Vec<SocketAddr>, seen: Arc<Stats>) {
     let publisher = Connect::v5("publisher");
     let mut client = connect(&nodes, 0, &publisher, &seen).await.0;
     let mut number = 0_u32;
     while !seen.is_over.load(Ordering::SeqCst) {
         let payload = number.to_be_bytes();
         client.send(&PublishOut::new("load", &payload, 1, 1).encode(Version::V5)).await;
-        match client.next_or_end().await {
+        match client.next_packet().await {
             Some(Packet::Puback(_, code)) if code < 0x80 => {
                 seen.acked.lock().unwrap().insert(number);
                 number += 1;
@@ -88,9 +88,9 @@ async fn publish(nodes: Vec<SocketAddr>, seen: Arc<Seen>) {
 }
 
 /// Waits for at least this many resumed sessions. A client that is sent away twice also returns twice.
-async fn resumed(seen: &Seen, count: u32) {
-    eventually(SOON, "the subscribers are where they belong", async || {
-        let (now, anew) = (seen.resumed.load(Ordering::SeqCst), seen.begun_anew.load(Ordering::SeqCst));
+async fn wait_for_resumes(seen: &Stats, count: u32) {
+    eventually(MAX_WAIT, "the subscribers are where they belong", async || {
+        let (now, anew) = (seen.resumed.load(Ordering::SeqCst), seen.lost_sessions.load(Ordering::SeqCst));
         assert_eq!(anew, 0, "a session was lost");
         if now >= count { Ok(()) } else { Err(format!("{now} of {count}")) }
     })
@@ -99,17 +99,17 @@ async fn resumed(seen: &Seen, count: u32) {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn rolling_restart_in_memory_loses_nothing() {
-    restart_one_after_the_other("memory", "0").await;
+    check_rolling_restart("memory", "0").await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn rolling_restart_on_disk_loses_nothing() {
-    restart_one_after_the_other("disk", "0").await;
+    check_rolling_restart("disk", "0").await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn rolling_restart_with_copies_loses_nothing() {
-    restart_one_after_the_other("disk", "1").await;
+async fn rolling_restart_with_replicas_loses_nothing() {
+    check_rolling_restart("disk", "1").await;
 }
 
 /// If other nodes noticed the stop only by silence, gossip or the address, publishers would wait for half a minute.
@@ -124,7 +124,7 @@ async fn rolling_restart_delays_no_publisher() {
     subscriber.subscribe("load", 1).await;
     // A PUBACK that takes longer fails the test.
     let publisher = Raw::connect(cluster.nodes[1].mqtt(), &Connect::v5("publisher")).await;
-    let mut publisher = publisher.patient(Duration::from_secs(10));
+    let mut publisher = publisher.timeout(Duration::from_secs(10));
     let is_over = Arc::new(AtomicBool::new(false));
     let ends = is_over.clone();
     let publishing = tokio::spawn(async move {
@@ -150,14 +150,14 @@ async fn rolling_restart_delays_no_publisher() {
     assert!(publishing.await.expect("no PUBACK was late") > 0);
 }
 
-async fn restart_one_after_the_other(backend: &str, copies: &str) {
+async fn check_rolling_restart(backend: &str, copies: &str) {
     let roomy = |options: tests::node::NodeOptions| {
         let options = options.set("persistence.backend", backend).set("persistence.copies", copies);
         options.set("persistence.queue_depth", "1000000")
     };
     let mut cluster = Cluster::start_with(3, roomy).await;
     let nodes: Vec<SocketAddr> = cluster.nodes.iter().map(tests::node::Node::mqtt).collect();
-    let seen = Arc::new(Seen::default());
+    let seen = Arc::new(Stats::default());
     // The first client is on n1 and moves to n3. The second is on n2 and moves to n1. The third is offline.
     for who in 0..3 {
         subscribe(nodes[who % 2], who).await;
@@ -165,11 +165,11 @@ async fn restart_one_after_the_other(backend: &str, copies: &str) {
     let one = receive(vec![nodes[0], nodes[2], nodes[1]], 0, seen.clone());
     let other = receive(vec![nodes[1], nodes[0], nodes[2]], 1, seen.clone());
     let mut tasks = vec![tokio::spawn(one), tokio::spawn(other)];
-    resumed(&seen, 2).await;
+    wait_for_resumes(&seen, 2).await;
     tasks.push(tokio::spawn(publish(nodes.clone(), seen.clone())));
     for number in 0..3 {
         let before = seen.acked.lock().unwrap().len();
-        eventually(SOON, "messages go through", async || match seen.acked.lock().unwrap().len() {
+        eventually(MAX_WAIT, "messages go through", async || match seen.acked.lock().unwrap().len() {
             now if now > before + 50 => Ok(()),
             now => Err(format!("{now} after {before}")),
         })
@@ -177,22 +177,22 @@ async fn restart_one_after_the_other(backend: &str, copies: &str) {
         let node = &mut cluster.nodes[number];
         assert!(node.terminate().await.success());
         // The subscriber that was sent away has reached another node.
-        resumed(&seen, 3 + number as u32).await;
+        wait_for_resumes(&seen, 3 + number as u32).await;
         node.restart().await;
         cluster.wait_until_all_up().await;
     }
     seen.is_over.store(true, Ordering::SeqCst);
     tasks.push(tokio::spawn(receive(nodes, 2, seen.clone())));
     for (who, received) in seen.received.iter().enumerate() {
-        eventually(SOON, &format!("`{}` has all that was acknowledged", NAMES[who]), async || {
+        eventually(MAX_WAIT, &format!("`{}` has all that was acknowledged", NAMES[who]), async || {
             let (acked, received) = (seen.acked.lock().unwrap(), received.lock().unwrap());
             let lost: Vec<_> = acked.difference(&received).collect();
             if lost.is_empty() { Ok(()) } else { Err(format!("{} of {} lost: {lost:?}", lost.len(), acked.len())) }
         })
         .await;
     }
-    assert_eq!(seen.begun_anew.load(Ordering::SeqCst), 0, "a session was lost");
-    assert_eq!(seen.homeless.load(Ordering::SeqCst), 0, "a client found no node that took it");
+    assert_eq!(seen.lost_sessions.load(Ordering::SeqCst), 0, "a session was lost");
+    assert_eq!(seen.failed_connects.load(Ordering::SeqCst), 0, "a client found no node that took it");
     for task in tasks {
         task.abort();
     }

@@ -8,10 +8,10 @@ use proto::admin::ListQuestion;
 use proto::admin::node_answer::Answer;
 use proto::admin::node_question::Question;
 use tests::admin::Admin;
-use tests::cluster::{Cluster, wait_for_copies, wait_for_routes};
+use tests::cluster::{Cluster, wait_for_route_sync, wait_for_routes};
 use tests::packet::Connect;
 use tests::raw::Raw;
-use tests::seed::Seeded;
+use tests::seed::Rng;
 
 const CLIENTS: usize = 24;
 const STEPS: usize = 60;
@@ -22,12 +22,12 @@ struct Roamer {
     addresses: Vec<SocketAddr>,
     connected: Option<(usize, Raw)>,
     filters: BTreeSet<&'static str>,
-    chance: Seeded,
+    rng: Rng,
 }
 
 impl Roamer {
     async fn connect(&mut self) {
-        let node = self.chance.below(self.addresses.len());
+        let node = self.rng.below(self.addresses.len());
         let client = Raw::connect(self.addresses[node], &Connect::v5(&self.id)).await;
         if let Some((_, mut taken_over)) = self.connected.replace((node, client)) {
             assert_eq!(taken_over.expect_close().await, Some(0x8e), "{} is taken over", self.id);
@@ -36,8 +36,8 @@ impl Roamer {
     }
 
     async fn step(&mut self) {
-        let filter = *self.chance.pick(&FILTERS);
-        let action = self.chance.below(10);
+        let filter = *self.rng.pick(&FILTERS);
+        let action = self.rng.below(10);
         let Some((_, client)) = &mut self.connected else {
             return self.connect().await;
         };
@@ -62,7 +62,7 @@ impl Roamer {
         if is_polite {
             client.disconnect().await;
         } else {
-            client.abandon();
+            client.abort();
         }
     }
 
@@ -76,7 +76,7 @@ impl Roamer {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn routes_are_the_live_subscriptions_on_every_node() {
-    let mut chance = Seeded::announce("storm of routes");
+    let mut chance = Rng::from_env("storm of routes");
     let cluster = Cluster::start(3).await;
     let addresses: Vec<_> = cluster.nodes.iter().map(tests::node::Node::mqtt).collect();
     let storms: Vec<_> = (0..CLIENTS)
@@ -85,7 +85,7 @@ async fn routes_are_the_live_subscriptions_on_every_node() {
             addresses: addresses.clone(),
             connected: None,
             filters: BTreeSet::new(),
-            chance: chance.child(),
+            rng: chance.fork(),
         })
         .map(|roamer| tokio::spawn(roamer.storm()))
         .collect();
@@ -104,7 +104,7 @@ async fn routes_are_the_live_subscriptions_on_every_node() {
     assert!(!live.is_empty());
     for node in &cluster.nodes {
         wait_for_routes(node, live.clone()).await;
-        wait_for_copies(node, &live).await;
+        wait_for_route_sync(node, &live).await;
     }
     for roamer in &mut roamers {
         let is_polite = chance.below(2) == 0;
@@ -112,12 +112,12 @@ async fn routes_are_the_live_subscriptions_on_every_node() {
     }
     for node in &cluster.nodes {
         wait_for_routes(node, vec![]).await;
-        wait_for_copies(node, &[]).await;
+        wait_for_route_sync(node, &[]).await;
     }
 }
 
 #[tokio::test]
-async fn names_of_routes_come_from_their_owner() {
+async fn route_filters_come_from_their_owner() {
     let mut cluster = Cluster::start(2).await;
     let mut client = Raw::connect(cluster.nodes[1].mqtt(), &Connect::v5("devices")).await;
     let filters: BTreeSet<String> = (0..2_100).map(|number| format!("device/{number}")).collect(); // more than a page
@@ -126,10 +126,10 @@ async fn names_of_routes_come_from_their_owner() {
     }
     let mut admin = Admin::connect(&cluster.nodes[0].admin_socket()).await.expect("n1 answers");
     let question = Question::RoutesOf(ListQuestion { only: Some("n2".into()), ..ListQuestion::default() });
-    let answers = admin.ask(question.clone()).await.expect("n2 knows its routes");
+    let answers = admin.query(question.clone()).await.expect("n2 knows its routes");
     let topics = |answer| if let Answer::Topics(topics) = answer { topics.rows } else { Vec::new() };
     assert_eq!(answers.into_iter().flat_map(topics).collect::<BTreeSet<_>>(), filters);
     cluster.nodes[1].kill9();
-    let refusal = admin.ask(question).await.expect_err("n2 is gone");
+    let refusal = admin.query(question).await.expect_err("n2 is gone");
     assert!(refusal.contains("only `n2` knows"), "{refusal}");
 }

@@ -2,11 +2,11 @@
 
 use serde_json::{Value, json};
 use tests::cluster::{Cluster, wait_for_states};
-use tests::ctl::Answer;
+use tests::ctl::CtlOutput;
 use tests::node::{Node, NodeOptions};
 use tests::packet::Connect;
 use tests::raw::Raw;
-use tests::wait::{SOON, eventually};
+use tests::wait::{MAX_WAIT, eventually};
 
 async fn run(node: &Node, words: &[&str]) -> Value {
     node.ctl().run(&[words, &["--timeout", "30s"]].concat()).await.ok()
@@ -18,13 +18,13 @@ async fn add(node: &Node, id: &str) -> Value {
 }
 
 /// The first rule creates a store on each node. On a busy disk, a node may confirm that too late.
-async fn add_with(node: &Node, id: &str, action: &str) -> Answer {
+async fn add_with(node: &Node, id: &str, action: &str) -> CtlOutput {
     let words = ["rules", "add", id, "--sql", "SELECT * FROM \"in\"", "--action", action, "--timeout", "30s"];
     let added = node.ctl().run(&words).await;
     if added.code != 3 {
         return added;
     }
-    eventually(SOON, "all nodes confirm the rule", async || {
+    eventually(MAX_WAIT, "all nodes confirm the rule", async || {
         let enabled = node.ctl().run(&["rules", "enable", id]).await;
         if enabled.code == 3 { Err(enabled.stderr) } else { Ok(enabled) }
     })
@@ -55,7 +55,7 @@ async fn outputs(node: &Node) -> Vec<String> {
 }
 
 #[tokio::test]
-async fn change_at_one_node_applies_at_once_on_another() {
+async fn rule_changes_apply_on_every_node() {
     let cluster = Cluster::start(2).await;
     let [first, second] = &cluster.nodes[..] else { panic!("two nodes") };
     assert!(!first.data_dir().join("rules").exists(), "a node without rules has no store for them");
@@ -112,9 +112,9 @@ async fn deletion_stays_after_a_node_was_down() {
 async fn silent_node_is_named_and_catches_up() {
     let cluster = Cluster::start(2).await;
     let [first, second] = &cluster.nodes[..] else { panic!("two nodes") };
-    second.stop();
+    second.pause();
     let added = first.ctl().run(&["rules", "add", "a", "--sql", "SELECT * FROM \"in\""]).await;
-    second.cont();
+    second.resume();
     // On a busy machine, the first node may already count the second one as down.
     let was_asked = added.json["nodes"].as_array().unwrap().len() == 2;
     assert_eq!(
@@ -122,7 +122,7 @@ async fn silent_node_is_named_and_catches_up() {
         if was_asked { (3, true) } else { (0, false) },
         "{added:?}"
     );
-    eventually(3 * SOON, "n2 has the rule", async || {
+    eventually(3 * MAX_WAIT, "n2 has the rule", async || {
         let shown = second.ctl().run(&["rules", "show", "a", "--node", "n2"]).await;
         if shown.code == 0 { Ok(()) } else { Err(shown.stderr) }
     })
@@ -132,7 +132,7 @@ async fn silent_node_is_named_and_catches_up() {
 #[tokio::test]
 async fn backup_has_rules_with_or_without_users() {
     for (has_users, backend) in [("false", "memory"), ("true", "disk")] {
-        let options = |name| with_users(NodeOptions::alone(name), has_users).set("persistence.backend", backend);
+        let options = |name| with_users(NodeOptions::single(name), has_users).set("persistence.backend", backend);
         let (old, directory) = (Node::start(options("old")).await, tempfile::tempdir().unwrap());
         let archive = directory.path().join("backup").display().to_string();
         add(&old, "a").await;
@@ -155,7 +155,7 @@ async fn backup_has_rules_with_or_without_users() {
 }
 
 #[tokio::test]
-async fn configured_rules_cannot_be_changed_and_differences_are_reported() {
+async fn configured_rules_are_read_only_and_compared() {
     let options = NodeOptions::clustered("n1", &[]).set("rules.own.sql", "SELECT * FROM \"in\"");
     let first = Node::start(options.set("bridges.shop.address", "http://127.0.0.1:1/")).await;
     let second = Node::start(NodeOptions::clustered("n2", &[first.cluster()])).await;
@@ -171,7 +171,7 @@ async fn configured_rules_cannot_be_changed_and_differences_are_reported() {
     assert!(device.try_publish("in", b"{}").await < 0x80);
     assert_eq!(second.ctl().run(&["rules", "enable", "a"]).await.code, 2, "n2 lacks the bridge");
 
-    eventually(3 * SOON, "an alarm about n2", async || {
+    eventually(3 * MAX_WAIT, "an alarm about n2", async || {
         let alarms = first.ctl().run(&["alarms", "list"]).await.stdout;
         if alarms.contains("rules_differ") { Ok(()) } else { Err(alarms) }
     })

@@ -14,7 +14,7 @@ use tests::node::{Node, NodeOptions};
 use tests::packet::{Connect, PublishOut, Version};
 use tests::raw::Raw;
 use tests::read::Packet;
-use tests::wait::{SOON, eventually};
+use tests::wait::{MAX_WAIT, eventually};
 
 const OLD: &str = "the secret that the cluster began with";
 const NEW: &str = "the secret that it has in the end";
@@ -37,33 +37,33 @@ async fn secrets(node: &Node) -> Result<Vec<String>, String> {
 }
 
 /// Gives these lines to one node after another, and reloads each by SIGHUP.
-async fn step_by_step(cluster: &Cluster, files: &[PathBuf], lines: &str, ids: &str) {
+async fn reload_each(cluster: &Cluster, files: &[PathBuf], lines: &str, ids: &str) {
     for (node, file) in cluster.nodes.iter().zip(files) {
         write(file, lines);
-        node.hang_up();
+        node.sighup();
         let what = format!("{} says that it has {ids}", node.name());
-        eventually(SOON, &what, async || match secrets(node).await? {
+        eventually(MAX_WAIT, &what, async || match secrets(node).await? {
             seen if seen.iter().any(|one| one == ids) => Ok(()),
             seen => Err(format!("{seen:?}")),
         })
         .await;
     }
-    all_have(cluster, ids).await;
+    wait_for_secrets(cluster, ids).await;
 }
 
 /// Gives these lines to all nodes, and reloads all with one call of brokerctl.
-async fn step_of_all(cluster: &Cluster, files: &[PathBuf], lines: &str, ids: &str) {
+async fn reload_all(cluster: &Cluster, files: &[PathBuf], lines: &str, ids: &str) {
     files.iter().for_each(|file| write(file, lines));
     let said = cluster.nodes[1].ctl().run(&["cluster", "secrets", "reload"]).await.ok();
     let has = |node: &str| serde_json::json!({ "node": node, "secrets": ids });
     assert_eq!(said, serde_json::json!([has("n1"), has("n3"), has("n2")]), "the one that is asked is the last");
-    all_have(cluster, ids).await;
+    wait_for_secrets(cluster, ids).await;
 }
 
-async fn all_have(cluster: &Cluster, ids: &str) {
+async fn wait_for_secrets(cluster: &Cluster, ids: &str) {
     for node in &cluster.nodes {
         let what = format!("{} sees {ids} everywhere", node.name());
-        eventually(SOON, &what, async || match secrets(node).await? {
+        eventually(MAX_WAIT, &what, async || match secrets(node).await? {
             seen if seen.len() == 3 && seen.iter().all(|one| one == ids) => Ok(()),
             seen => Err(format!("{seen:?}")),
         })
@@ -85,7 +85,7 @@ async fn publish(mut client: Raw, load: Arc<Load>) {
             return;
         }
         client.send(&PublishOut::new("load", &number.to_be_bytes(), 1, 1).encode(Version::V5)).await;
-        match client.next_or_end().await {
+        match client.next_packet().await {
             Some(Packet::Puback(_, code)) if code < 0x80 => drop(load.acked.lock().unwrap().insert(number)),
             other => panic!("{number} was answered with {other:?}"),
         }
@@ -94,7 +94,7 @@ async fn publish(mut client: Raw, load: Arc<Load>) {
 
 async fn receive(mut client: Raw, load: Arc<Load>, at: usize) {
     loop {
-        match client.next_or_end().await {
+        match client.next_packet().await {
             Some(Packet::Publish(publish)) => {
                 let number = u32::from_be_bytes(publish.payload.clone().try_into().unwrap());
                 load.received[at].lock().unwrap().insert(number);
@@ -105,9 +105,9 @@ async fn receive(mut client: Raw, load: Arc<Load>, at: usize) {
     }
 }
 
-async fn more(load: &Load) {
+async fn wait_for_traffic(load: &Load) {
     let before = load.acked.lock().unwrap().len();
-    eventually(SOON, "messages go through", async || match load.acked.lock().unwrap().len() {
+    eventually(MAX_WAIT, "messages go through", async || match load.acked.lock().unwrap().len() {
         now if now > before + 20 => Ok(()),
         now => Err(format!("{now} after {before}")),
     })
@@ -115,7 +115,7 @@ async fn more(load: &Load) {
 }
 
 async fn all_received(load: &Load) {
-    eventually(SOON, "all that was acknowledged has come to both", async || {
+    eventually(MAX_WAIT, "all that was acknowledged has come to both", async || {
         let acked = load.acked.lock().unwrap();
         for received in &load.received {
             let received = received.lock().unwrap();
@@ -149,30 +149,31 @@ async fn secret_rotates_under_load() {
     let load = Arc::new(Load::default());
     let mut tasks = Vec::new();
     for (at, node) in [0, 2].into_iter().enumerate() {
-        let mut client = Raw::connect(cluster.nodes[node].mqtt(), &Connect::v5(&format!("s{at}"))).await.patient(SOON);
+        let mut client =
+            Raw::connect(cluster.nodes[node].mqtt(), &Connect::v5(&format!("s{at}"))).await.timeout(MAX_WAIT);
         client.subscribe("load", 1).await;
         tasks.push(tokio::spawn(receive(client, load.clone(), at)));
     }
-    let client = Raw::connect(cluster.nodes[1].mqtt(), &Connect::v5("p")).await.patient(SOON);
+    let client = Raw::connect(cluster.nodes[1].mqtt(), &Connect::v5("p")).await.timeout(MAX_WAIT);
     let publisher = tokio::spawn(publish(client, load.clone()));
-    more(&load).await;
+    wait_for_traffic(&load).await;
 
     let old = secrets(&cluster.nodes[0]).await.unwrap().remove(0);
     write(&files[0], &format!("{OLD}\n{NEW}\n"));
-    cluster.nodes[0].hang_up();
-    let both = eventually(SOON, "the second secret has an id", async || {
+    cluster.nodes[0].sighup();
+    let both = eventually(MAX_WAIT, "the second secret has an id", async || {
         let seen = secrets(&cluster.nodes[0]).await?;
         seen.iter().find(|ids| ids.contains(',')).cloned().ok_or_else(|| format!("{seen:?}"))
     })
     .await;
     let new = both.strip_prefix(&format!("{old},")).expect("the one in use comes first").to_owned();
 
-    step_by_step(&cluster, &files, &format!("{OLD}\n{NEW}\n"), &format!("{old},{new}")).await;
-    more(&load).await;
-    step_of_all(&cluster, &files, &format!("{NEW}\n{OLD}\n"), &format!("{new},{old}")).await;
-    more(&load).await;
-    step_of_all(&cluster, &files, &format!("{NEW}\n"), &new).await;
-    more(&load).await;
+    reload_each(&cluster, &files, &format!("{OLD}\n{NEW}\n"), &format!("{old},{new}")).await;
+    wait_for_traffic(&load).await;
+    reload_all(&cluster, &files, &format!("{NEW}\n{OLD}\n"), &format!("{new},{old}")).await;
+    wait_for_traffic(&load).await;
+    reload_all(&cluster, &files, &format!("{NEW}\n"), &new).await;
+    wait_for_traffic(&load).await;
 
     load.is_over.store(true, Ordering::SeqCst);
     publisher.await.unwrap();
@@ -194,7 +195,7 @@ async fn assert_is_refused(cluster: &Cluster, directory: &Path) {
     let answer = late.ctl().run(&["cluster", "join", &first.cluster().to_string()]).await;
     assert!(answer.code != 0 && answer.stderr.contains("refused the cluster secret"), "{answer:?}");
     assert!(metric(first, "cluster.peer.refused").await > refused);
-    eventually(SOON, "its gossip is counted", async || match metric(first, "cluster.gossip.stranger").await {
+    eventually(MAX_WAIT, "its gossip is counted", async || match metric(first, "cluster.gossip.stranger").await {
         now if now > heard => Ok(()),
         now => Err(format!("{now}")),
     })
@@ -204,15 +205,15 @@ async fn assert_is_refused(cluster: &Cluster, directory: &Path) {
 }
 
 #[tokio::test]
-async fn secrets_that_cannot_serve_are_refused_and_the_old_ones_stay() {
+async fn invalid_secrets_keep_the_old_ones() {
     let directory = tempfile::tempdir().unwrap();
     let file = directory.path().join("secret");
     write(&file, OLD);
     let node = Node::start(options("n1", &file, &[])).await;
     let before = secrets(&node).await.unwrap();
     write(&file, &format!("{OLD}\nshort\n"));
-    node.hang_up();
-    eventually(SOON, "it says why", async || {
+    node.sighup();
+    eventually(MAX_WAIT, "it says why", async || {
         let log = node.log();
         let is_said = log.contains("cannot reload the cluster secrets") && log.contains("5 bytes");
         is_said.then_some(()).ok_or(log)

@@ -56,7 +56,7 @@ fn client(files: &Path, version: &'static SupportedProtocolVersion, has_certific
 }
 
 /// Connects as an MQTT client, and stores the ticket that arrives with the CONNACK. Returns the kind of the handshake.
-async fn visit(to: SocketAddr, client: &Arc<ClientConfig>) -> std::io::Result<HandshakeKind> {
+async fn handshake(to: SocketAddr, client: &Arc<ClientConfig>) -> std::io::Result<HandshakeKind> {
     let name = ServerName::try_from("localhost").unwrap();
     let stream = TcpStream::connect(to).await?;
     let mut stream = TlsConnector::from(client.clone()).connect(name, stream).await?;
@@ -72,10 +72,10 @@ async fn tls_session_resumes_on_another_node() {
     let mut orphans = Vec::new();
     for version in VERSIONS {
         let (moves, stays) = (client(files.path(), version, false), client(files.path(), version, false));
-        assert_eq!(visit(first, &moves).await.unwrap(), HandshakeKind::Full);
-        assert_eq!(visit(second, &moves).await.unwrap(), HandshakeKind::Resumed, "{version:?}");
-        assert_eq!(visit(first, &moves).await.unwrap(), HandshakeKind::Resumed, "{version:?}, and back");
-        assert_eq!(visit(first, &stays).await.unwrap(), HandshakeKind::Full);
+        assert_eq!(handshake(first, &moves).await.unwrap(), HandshakeKind::Full);
+        assert_eq!(handshake(second, &moves).await.unwrap(), HandshakeKind::Resumed, "{version:?}");
+        assert_eq!(handshake(first, &moves).await.unwrap(), HandshakeKind::Resumed, "{version:?}, and back");
+        assert_eq!(handshake(first, &stays).await.unwrap(), HandshakeKind::Full);
         orphans.push(stays);
     }
     let keys = cluster.nodes[1].ctl().run(&["tls", "tickets", "--node", "n2"]).await.ok();
@@ -83,7 +83,7 @@ async fn tls_session_resumes_on_another_node() {
     assert_eq!(owners, ["n1", "n2"], "{keys}");
     cluster.nodes[0].kill9();
     for client in orphans {
-        assert_eq!(visit(second, &client).await.unwrap(), HandshakeKind::Resumed, "its node is gone");
+        assert_eq!(handshake(second, &client).await.unwrap(), HandshakeKind::Resumed, "its node is gone");
     }
     assert_eq!(metric(&cluster.nodes[1], "listener.tls.tickets.of_peers").await, 4);
 }
@@ -96,12 +96,12 @@ async fn tickets_do_not_bypass_client_certificates() {
     for version in VERSIONS {
         for to in certified {
             let stranger = client(files.path(), version, false);
-            assert_eq!(visit(anybody, &stranger).await.unwrap(), HandshakeKind::Full);
-            assert!(visit(to, &stranger).await.is_err(), "{version:?}: a ticket opened the door");
+            assert_eq!(handshake(anybody, &stranger).await.unwrap(), HandshakeKind::Full);
+            assert!(handshake(to, &stranger).await.is_err(), "{version:?}: a ticket opened the door");
         }
         let known = client(files.path(), version, true);
-        assert_eq!(visit(anybody, &known).await.unwrap(), HandshakeKind::Full);
-        assert_eq!(visit(certified[1], &known).await.unwrap(), HandshakeKind::Full, "{version:?}");
-        assert_eq!(visit(certified[0], &known).await.unwrap(), HandshakeKind::Resumed, "{version:?}");
+        assert_eq!(handshake(anybody, &known).await.unwrap(), HandshakeKind::Full);
+        assert_eq!(handshake(certified[1], &known).await.unwrap(), HandshakeKind::Full, "{version:?}");
+        assert_eq!(handshake(certified[0], &known).await.unwrap(), HandshakeKind::Resumed, "{version:?}");
     }
 }

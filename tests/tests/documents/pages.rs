@@ -7,7 +7,7 @@ use std::process::Command;
 use tests::binaries;
 
 /// Uses a network of its own, because the pages have fixed ports.
-fn follow(page: &str) {
+fn run_page(page: &str) {
     let isolated = ["--map-root-user", "--net", "--"];
     if !Command::new("unshare").args(isolated).arg("true").status().is_ok_and(|status| status.success()) {
         println!("SKIPPED: no network namespaces here");
@@ -24,10 +24,10 @@ fn follow(page: &str) {
 
 #[test]
 fn backup_page_restores_a_lost_cluster() {
-    follow("docs/backup.md");
+    run_page("docs/backup.md");
 }
 
 #[test]
 fn production_page_sets_a_cluster_up() {
-    follow("docs/production.md");
+    run_page("docs/production.md");
 }

@@ -5,11 +5,11 @@ use tests::api::Api;
 use tests::ctl::Ctl;
 use tests::node::{Node, NodeOptions};
 
-use super::{Doors, base64};
+use super::{Logins, base64};
 
-async fn with_identities() -> (Node, Doors) {
-    let doors = Doors::new();
-    let options = doors.open(NodeOptions::alone("n1")).set("auth.identities", "true");
+async fn with_identities() -> (Node, Logins) {
+    let doors = Logins::new();
+    let options = doors.enable_http(NodeOptions::single("n1")).set("auth.identities", "true");
     (Node::start(options).await, doors)
 }
 
@@ -19,11 +19,11 @@ async fn token(ctl: &Ctl, name: &str, role: &str) -> String {
 }
 
 fn by_key(node: &Node, token: &str) -> Api {
-    Api::at(node.http()).with("authorization", &format!("Basic {}", base64(token)))
+    Api::new(node.http()).header("authorization", &format!("Basic {}", base64(token)))
 }
 
 #[tokio::test]
-async fn token_role_ends_with_deletion() {
+async fn token_has_its_role_until_deleted() {
     let (node, _doors) = with_identities().await;
     let ctl = node.ctl();
     let (viewer, boss) = (token(&ctl, "ci", "viewer").await, token(&ctl, "boss", "admin").await);
@@ -91,12 +91,12 @@ async fn search_finds_bulk_changes() {
 }
 
 #[tokio::test]
-async fn only_people_create_api_keys() {
+async fn api_keys_need_a_dashboard_login() {
     let (node, _doors) = with_identities().await;
     let login = json!({ "username": "anna", "password": "anna" });
-    let reply = Api::at(node.http()).call("POST", "/api/v5/login", Some(login)).await;
+    let reply = Api::new(node.http()).call("POST", "/api/v5/login", Some(login)).await;
     let bearer = format!("Bearer {}", reply.json["token"].as_str().unwrap());
-    let anna = Api::at(node.http()).with("authorization", &bearer);
+    let anna = Api::new(node.http()).header("authorization", &bearer);
     let given = json!({ "name": "ci", "enable": true, "expired_at": null, "desc": "for builds" });
     let made = anna.call("POST", "/api/v5/api_key", Some(given.clone())).await.json;
     assert_eq!((&made["role"], &made["enable"]), (&json!("administrator"), &json!(true)), "{made}");

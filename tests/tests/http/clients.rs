@@ -7,12 +7,12 @@ use tests::api::Api;
 use tests::node::{Node, NodeOptions};
 use tests::packet::Connect;
 use tests::raw::Raw;
-use tests::wait::{SOON, eventually};
+use tests::wait::{MAX_WAIT, eventually};
 
-use super::{Doors, alone, key};
+use super::{Logins, api_as, single_node};
 
 /// Checks that a value has these fields, of these types: `s`, `n`, `b`, `o`. With `?`, a field may be null.
-fn has(value: &Value, fields: &[(&str, &str)]) {
+fn assert_fields(value: &Value, fields: &[(&str, &str)]) {
     for (name, kind) in fields {
         let field = &value[*name];
         let is_right = match kind.trim_end_matches('?') {
@@ -27,16 +27,19 @@ fn has(value: &Value, fields: &[(&str, &str)]) {
 }
 
 #[tokio::test]
-async fn a_client_is_found_described_and_disconnected() {
-    let (node, api) = alone().await;
+async fn client_is_shown_and_kicked() {
+    let (node, api) = single_node().await;
     let odd = "a/b+<img src=x>%2F é";
     let mut client = Raw::connect(node.mqtt(), &Connect::v5(odd).persistent()).await;
     client.subscribe("plant/+/t", 1).await;
     let path = "/api/v5/clients/a%2Fb+%3Cimg%20src=x%3E%252F%20%C3%A9";
     let one = api.get(path).await;
     assert_eq!((one.status, &one.json["clientid"]), (200, &json!(odd)), "{one:?}");
-    has(&one.json, &[("username", "s?"), ("node", "s"), ("ip_address", "s"), ("port", "n"), ("connected", "b")]);
-    has(
+    assert_fields(
+        &one.json,
+        &[("username", "s?"), ("node", "s"), ("ip_address", "s"), ("port", "n"), ("connected", "b")],
+    );
+    assert_fields(
         &one.json,
         &[("proto_ver", "n"), ("keepalive", "n"), ("created_at", "s"), ("mqueue_len", "n"), ("clean_start", "b")],
     );
@@ -70,8 +73,8 @@ async fn a_client_is_found_described_and_disconnected() {
 }
 
 #[tokio::test]
-async fn a_list_has_pages_and_filters_and_ignores_nothing() {
-    let (node, api) = alone().await;
+async fn list_paginates_filters_and_validates() {
+    let (node, api) = single_node().await;
     let mut clients = Vec::new();
     for number in 0..25 {
         clients.push(Raw::connect(node.mqtt(), &Connect::v5(&format!("pump-{number:02}"))).await);
@@ -122,10 +125,10 @@ async fn a_list_has_pages_and_filters_and_ignores_nothing() {
 
 #[tokio::test]
 async fn emqx_fields_are_present() {
-    let (node, api) = alone().await;
+    let (node, api) = single_node().await;
     let _client = Raw::connect(node.mqtt(), &Connect::v5("one")).await;
     let nodes = api.get("/api/v5/nodes").await.json;
-    has(
+    assert_fields(
         &nodes[0],
         &[("node", "s"), ("node_status", "s"), ("version", "s"), ("uptime", "n"), ("live_connections", "n")],
     );
@@ -136,13 +139,13 @@ async fn emqx_fields_are_present() {
     assert_eq!((&stats[0]["node"], &stats[0]["live_connections.count"]), (&json!("n1"), &json!(1)));
     assert_eq!(api.get("/api/v5/stats?aggregate=true").await.json["connections.count"], 1);
     assert_eq!(api.get("/api/v5/metrics?aggregate=true").await.json["client.connected"], 1);
-    let page = Api::at(node.http()).get("/api/v5/prometheus/stats").await;
+    let page = Api::new(node.http()).get("/api/v5/prometheus/stats").await;
     assert!(page.text.contains("\nemqx_live_connections_count 1\n"), "{}", page.text);
     let listener = &api.get("/api/v5/listeners").await.json[0];
-    has(listener, &[("id", "s"), ("type", "s"), ("bind", "s"), ("enable", "b"), ("status", "o")]);
+    assert_fields(listener, &[("id", "s"), ("type", "s"), ("bind", "s"), ("enable", "b"), ("status", "o")]);
     assert_eq!((&listener["id"], &listener["status"]["current_connections"]), (&json!("tcp:default"), &json!(1)));
     assert_eq!(api.call("POST", "/api/v5/listeners/tcp:default/stop", None).await.status, 200);
-    eventually(SOON, "the listener has stopped", async || {
+    eventually(MAX_WAIT, "the listener has stopped", async || {
         let running = api.get("/api/v5/listeners").await.json[0]["status"]["running"].clone();
         if running == false { Ok(()) } else { Err(running.to_string()) }
     })
@@ -156,35 +159,38 @@ async fn emqx_fields_are_present() {
 /// The tests of `http/history` cover the same without waiting.
 #[tokio::test]
 #[ignore = "waits for two rows of ten seconds"]
-async fn what_was_is_remembered_over_a_restart() {
-    let doors = Doors::new();
-    let mut node = Node::start(doors.open(NodeOptions::alone("n1"))).await;
+async fn history_survives_restart() {
+    let doors = Logins::new();
+    let mut node = Node::start(doors.enable_http(NodeOptions::single("n1"))).await;
     let _client = Raw::connect(node.mqtt(), &Connect::v5("one")).await;
     let known = async |api: &Api| {
         let past = api.get("/api/v5/history?latest=600").await.json;
         let line = past["nodes"][0]["series"]["live_connections.count"].as_array().cloned().unwrap_or_default();
         line.into_iter().filter(|value| *value == 1.0).count()
     };
-    let api = key(&node, "viewer");
+    let api = api_as(&node, "viewer");
     // A row covers ten seconds, and nothing precedes the first.
     eventually(Duration::from_secs(90), "a row is noted, and the one before it written", async || {
         if known(&api).await > 1 { Ok(()) } else { Err("not yet".to_owned()) }
     })
     .await;
     let rows = api.get("/api/v5/monitor?latest=600").await.json;
-    has(&rows[0], &[("time_stamp", "n"), ("live_connections", "n"), ("received", "n"), ("dropped", "n")]);
-    has(&api.get("/api/v5/monitor_current").await.json, &[("live_connections", "n"), ("received_msg_rate", "n")]);
+    assert_fields(&rows[0], &[("time_stamp", "n"), ("live_connections", "n"), ("received", "n"), ("dropped", "n")]);
+    assert_fields(
+        &api.get("/api/v5/monitor_current").await.json,
+        &[("live_connections", "n"), ("received_msg_rate", "n")],
+    );
     assert_eq!(api.get("/api/v5/monitor?latest=5").await.code(), "INVALID_PARAMETER");
     node.restart().await;
-    assert!(known(&key(&node, "viewer")).await > 0, "it is forgotten");
+    assert!(known(&api_as(&node, "viewer")).await > 0, "it is forgotten");
 }
 
 #[tokio::test]
 async fn banned_client_id_is_closed_until_lifted() {
-    let doors = Doors::new();
-    let options = NodeOptions::alone("n1").set("auth.identities", "true");
-    let node = Node::start(doors.open(options.set("listeners.tcp.default.allow_anonymous", "true"))).await;
-    let api = key(&node, "security");
+    let doors = Logins::new();
+    let options = NodeOptions::single("n1").set("auth.identities", "true");
+    let node = Node::start(doors.enable_http(options.set("listeners.tcp.default.allow_anonymous", "true"))).await;
+    let api = api_as(&node, "security");
     let mut client = Raw::connect(node.mqtt(), &Connect::v5("pump 7")).await;
     let ban = json!({ "as": "clientid", "who": "pump 7", "reason": "=1+1", "until": "2099-01-01T00:00:00+00:00" });
     let made = api.call("POST", "/api/v5/banned", Some(ban)).await;

@@ -5,23 +5,23 @@ use tests::api::Api;
 use tests::cluster::Cluster;
 use tests::packet::Connect;
 use tests::raw::Raw;
-use tests::wait::{SOON, eventually};
+use tests::wait::{MAX_WAIT, eventually};
 
-use super::{Doors, key};
+use super::{Logins, api_as};
 
 #[tokio::test]
 async fn silent_member_fails_the_list() {
-    let doors = Doors::new();
+    let doors = Logins::new();
     // The silent node remains a member during this test.
     let cluster = Cluster::start_with(2, |options| {
-        doors.open(options).set("cluster.down_after", "10m").set("cluster.peer_timeout", "10m")
+        doors.enable_http(options).set("cluster.down_after", "10m").set("cluster.peer_timeout", "10m")
     })
     .await;
     let [first, second] = &cluster.nodes[..] else { panic!("two nodes") };
     let _here = Raw::connect(first.mqtt(), &Connect::v5("a")).await;
     let mut client = Raw::connect(second.mqtt(), &Connect::v5("b")).await;
     client.subscribe("t", 0).await;
-    let api = key(first, "administrator");
+    let api = api_as(first, "administrator");
     let all = api.get("/api/v5/clients").await.json;
     let rows: Vec<_> =
         all["data"].as_array().unwrap().iter().map(|row| (row["clientid"].clone(), row["node"].clone())).collect();
@@ -31,23 +31,23 @@ async fn silent_member_fails_the_list() {
     // A login is valid at every node, and so is its end.
     let login = json!({ "username": "anna", "password": "anna" });
     let log_in = async || {
-        let reply = Api::at(first.http()).call("POST", "/api/v5/login", Some(login.clone())).await;
+        let reply = Api::new(first.http()).call("POST", "/api/v5/login", Some(login.clone())).await;
         format!("Bearer {}", reply.json["token"].as_str().unwrap())
     };
     let (bearer, another) = (log_in().await, log_in().await);
-    let there = Api::at(second.http()).with("authorization", &bearer);
+    let there = Api::new(second.http()).header("authorization", &bearer);
     assert_eq!(there.get("/api/v5/nodes").await.status, 200);
-    let logout = Api::at(first.http()).with("authorization", &bearer).call("POST", "/api/v5/logout", None).await;
+    let logout = Api::new(first.http()).header("authorization", &bearer).call("POST", "/api/v5/logout", None).await;
     assert_eq!((logout.status, there.get("/api/v5/nodes").await.code()), (204, "TOKEN_TIME_OUT"));
-    let another = Api::at(second.http()).with("authorization", &another);
+    let another = Api::new(second.http()).header("authorization", &another);
     assert_eq!(another.get("/api/v5/nodes").await.status, 200, "another login of hers");
 
-    second.stop();
+    second.pause();
     let list = api.get("/api/v5/clients").await;
-    second.cont();
+    second.resume();
     assert_eq!((list.status, list.code()), (500, "NODE_DOWN"), "{list:?}");
     assert!(list.json["message"].as_str().unwrap().contains("`n2`"), "{list:?}");
-    eventually(SOON, "the list is whole again", async || {
+    eventually(MAX_WAIT, "the list is whole again", async || {
         let list = api.get("/api/v5/clients").await;
         if list.json["meta"]["count"] == 2 { Ok(()) } else { Err(list.text) }
     })
@@ -57,15 +57,15 @@ async fn silent_member_fails_the_list() {
 }
 
 #[tokio::test]
-async fn password_of_an_administrator_is_valid_on_every_node() {
-    let doors = Doors::new();
-    let cluster = Cluster::start_with(2, |options| doors.open(options).set("auth.identities", "true")).await;
+async fn admin_password_works_on_every_node() {
+    let doors = Logins::new();
+    let cluster = Cluster::start_with(2, |options| doors.enable_http(options).set("auth.identities", "true")).await;
     let [first, second] = &cluster.nodes[..] else { panic!("two nodes") };
     let log_in = async |password: &str| {
         let login = json!({ "username": "ann", "password": password });
-        Api::at(second.http()).call("POST", "/api/v5/login", Some(login)).await
+        Api::new(second.http()).call("POST", "/api/v5/login", Some(login)).await
     };
-    let by = |login: &str| Api::at(second.http()).with("authorization", &format!("Bearer {login}"));
+    let by = |login: &str| Api::new(second.http()).header("authorization", &format!("Bearer {login}"));
     let token = |reply: tests::api::Reply| reply.json["token"].as_str().unwrap_or_default().to_owned();
     let ctl = async |words: &[&str]| first.ctl().run(&[&["admins"], words].concat()).await;
 
@@ -86,7 +86,7 @@ async fn password_of_an_administrator_is_valid_on_every_node() {
     assert_eq!(ann.get("/api/v5/nodes").await.status, 200);
 
     let boss = json!({ "username": "anna", "password": "anna" });
-    let boss = by(&token(Api::at(second.http()).call("POST", "/api/v5/login", Some(boss)).await));
+    let boss = by(&token(Api::new(second.http()).call("POST", "/api/v5/login", Some(boss)).await));
     let keys = boss.get("/api/v5/api_key").await.json;
     assert_eq!((keys[0]["name"].as_str(), keys.as_array().map(Vec::len)), (Some("ci"), Some(1)), "{keys}");
     let people = boss.get("/api/v5/users").await.json;
@@ -102,15 +102,15 @@ async fn password_of_an_administrator_is_valid_on_every_node() {
 /// The tests of `http/history` and `http/api/monitor` cover the same without waiting.
 #[tokio::test]
 #[ignore = "waits for rows of ten seconds"]
-async fn the_past_of_a_node_stays_when_it_is_gone() {
-    let doors = Doors::new();
-    let mut cluster = Cluster::start_with(3, |options| doors.open(options)).await;
+async fn history_outlives_its_node() {
+    let doors = Logins::new();
+    let mut cluster = Cluster::start_with(3, |options| doors.enable_http(options)).await;
     let mut clients = Vec::new();
     for (number, node) in cluster.nodes.iter().enumerate() {
         clients.push(Raw::connect(node.mqtt(), &Connect::v5(&format!("c{number}"))).await);
     }
     let whole = async |node: &tests::node::Node| {
-        let rows = key(node, "viewer").get("/api/v5/monitor?latest=300").await.json;
+        let rows = api_as(node, "viewer").get("/api/v5/monitor?latest=300").await.json;
         let rows = rows.as_array().cloned().unwrap_or_default();
         rows.iter().filter(|row| row["live_connections"] == 3).count()
     };
@@ -128,13 +128,13 @@ async fn the_past_of_a_node_stays_when_it_is_gone() {
 }
 
 #[tokio::test]
-async fn node_that_dies_keeps_its_last_seconds() {
-    let doors = Doors::new();
-    let mut cluster = Cluster::start_with(2, |options| doors.open(options)).await;
+async fn history_keeps_last_seconds_of_killed_node() {
+    let doors = Logins::new();
+    let mut cluster = Cluster::start_with(2, |options| doors.enable_http(options)).await;
     let _client = Raw::connect(cluster.nodes[1].mqtt(), &Connect::v5("last")).await;
     // The node copies the unfinished row, which no request shows yet.
     let copy = cluster.nodes[0].data_dir().join("history/others/0/10s");
-    eventually(SOON, "the other node has a row with the client", async || {
+    eventually(MAX_WAIT, "the other node has a row with the client", async || {
         let rows = std::fs::read(&copy).map_err(|error| error.to_string())?;
         let has_client = |row: &[u8]| row[8..12] == 1_f32.to_le_bytes();
         rows.get(32..).unwrap_or_default().chunks_exact(136).any(has_client).then_some(()).ok_or_else(String::new)
@@ -142,8 +142,8 @@ async fn node_that_dies_keeps_its_last_seconds() {
     .await;
     cluster.nodes[1].kill9();
     tests::cluster::wait_for_states(&cluster.nodes[0], &[("n2", "down")]).await;
-    eventually(SOON, "the history has the client", async || {
-        let rows = key(&cluster.nodes[0], "viewer").get("/api/v5/monitor?latest=300").await.json;
+    eventually(MAX_WAIT, "the history has the client", async || {
+        let rows = api_as(&cluster.nodes[0], "viewer").get("/api/v5/monitor?latest=300").await.json;
         rows.as_array().unwrap().iter().any(|row| row["live_connections"] == 1).then_some(()).ok_or(rows.to_string())
     })
     .await;

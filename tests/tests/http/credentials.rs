@@ -5,18 +5,18 @@ use tests::node::{Node, NodeOptions};
 use tests::packet::Connect;
 use tests::raw::Raw;
 
-use super::{Doors, key};
+use super::{Logins, api_as};
 
 const USERS: &str = "/api/v5/authentication/password_based:built_in_database/users";
 
 async fn start() -> Node {
-    Node::start(Doors::new().open(NodeOptions::alone("n1").set("auth.identities", "true"))).await
+    Node::start(Logins::new().enable_http(NodeOptions::single("n1").set("auth.identities", "true"))).await
 }
 
 #[tokio::test]
 async fn new_secret_replaces_old_one() {
     let node = start().await;
-    let api = key(&node, "security");
+    let api = api_as(&node, "security");
     let user = json!({ "user_id": "pump 7" });
     let first = api.call("POST", USERS, Some(user)).await.json["password"].as_str().unwrap().to_owned();
     let login = |id: &str, secret: &str| Connect::v5(id).login("pump 7", secret);
@@ -42,17 +42,17 @@ async fn new_secret_replaces_old_one() {
     let revoke = format!("{path}/{}", valid[0]["id"].as_str().unwrap());
     assert_eq!(api.call("DELETE", &revoke, None).await.status, 204);
     old.expect_close().await;
-    new.fence().await;
+    new.ping().await;
     assert_eq!(Raw::try_connect(node.mqtt(), &login("old", &first)).await.1.code, 0x86);
     assert_eq!(api.call("DELETE", &revoke, None).await.code(), "NOT_FOUND");
     assert_eq!(api.get(&format!("{USERS}/nobody/credentials")).await.code(), "NOT_FOUND");
-    assert_eq!(key(&node, "operator").get(&path).await.code(), "UNAUTHORIZED_ROLE");
+    assert_eq!(api_as(&node, "operator").get(&path).await.code(), "UNAUTHORIZED_ROLE");
 }
 
 #[tokio::test]
 async fn dashboard_finds_users_and_replaces_secrets_in_browser() {
     let node = start().await;
-    let api = key(&node, "security");
+    let api = api_as(&node, "security");
     let rules = json!([{ "group": "pumps", "rules": [{ "topic": "#", "permission": "allow", "action": "all" }] }]);
     let groups = "/api/v5/authorization/sources/built_in_database/rules/groups";
     assert!(api.call("POST", groups, Some(rules)).await.status < 300);
@@ -63,7 +63,7 @@ async fn dashboard_finds_users_and_replaces_secrets_in_browser() {
     assert_eq!((mistyped.status, &mistyped.json["message"]), (404, &json!("there is no group `pmups`")));
     node.ctl().run(&["admins", "add", "ann", "secret"]).await.ok();
     let link = node.ctl().run(&["dashboard"]).await.ok()["url"].as_str().unwrap().to_owned();
-    tests::npm::browse("users.mjs", &[&link]).await;
+    tests::npm::run_browser("users.mjs", &[&link]).await;
     let user = api.get(&format!("{USERS}/pump-42")).await.json;
     assert_eq!(user["groups"], json!(["pumps"]));
     let listed = api.get(&format!("{USERS}/pump-42/credentials")).await.json;
@@ -72,9 +72,9 @@ async fn dashboard_finds_users_and_replaces_secrets_in_browser() {
 }
 
 #[tokio::test]
-async fn invalid_name_is_an_error_of_the_caller() {
+async fn invalid_name_is_a_client_error() {
     let node = start().await;
-    let api = key(&node, "security");
+    let api = api_as(&node, "security");
     assert_eq!(api.call("POST", USERS, Some(json!({ "user_id": "" }))).await.status, 400);
     assert_eq!(api.call("DELETE", &format!("{USERS}/a%C2%90"), None).await.status, 404);
 }

@@ -8,11 +8,11 @@ use tests::node::{Node, NodeOptions};
 use tests::packet::Connect;
 use tests::raw::Raw;
 
-use super::{Doors, alone, key};
+use super::{Logins, api_as, single_node};
 
 #[tokio::test]
 async fn bulk_subscriptions() {
-    let (node, api) = alone().await;
+    let (node, api) = single_node().await;
     let mut client = Raw::connect(node.mqtt(), &Connect::v5("one")).await;
     let post = async |path: &str, body: Value| api.call("POST", &format!("/api/v5/clients/{path}"), Some(body)).await;
     let both = json!([{ "topic": "a", "qos": 1 }, { "topic": "b/#" }]);
@@ -40,9 +40,9 @@ async fn bulk_subscriptions() {
 }
 
 #[tokio::test]
-async fn bans_end_together() {
-    let node = Node::start(Doors::new().open(NodeOptions::alone("n1").set("auth.identities", "true"))).await;
-    let api = key(&node, "security");
+async fn delete_clears_all_bans() {
+    let node = Node::start(Logins::new().enable_http(NodeOptions::single("n1").set("auth.identities", "true"))).await;
+    let api = api_as(&node, "security");
     for ban in [
         json!({ "as": "clientid", "who": "a" }),
         json!({ "as": "peerhost_net", "who": "203.0.113.0/24" }),
@@ -60,7 +60,7 @@ async fn bans_end_together() {
 
 #[tokio::test]
 async fn authorization_settings_are_confirmed() {
-    let (node, api) = alone().await;
+    let (node, api) = single_node().await;
     let path = "/api/v5/authorization/settings";
     let own = api.get(path).await.json;
     assert_eq!(own, json!({ "no_match": "allow", "deny_action": "ignore", "cache": { "enable": false } }));
@@ -70,7 +70,7 @@ async fn authorization_settings_are_confirmed() {
 }
 
 /// The names that EMQX's own dashboards for Grafana query.
-const GRAFANA: &str = "bytes_received bytes_sent client_connected client_disconnected connections_count messages_dropped \
+const GRAFANA_METRICS: &str = "bytes_received bytes_sent client_connected client_disconnected connections_count messages_dropped \
                        messages_received messages_retained messages_sent packets_connack_sent packets_connect \
                        packets_disconnect_sent packets_pingreq_received packets_pingresp_sent packets_puback_received \
                        packets_puback_sent packets_pubcomp_received packets_pubcomp_sent packets_publish_received \
@@ -80,8 +80,8 @@ const GRAFANA: &str = "bytes_received bytes_sent client_connected client_disconn
 
 #[tokio::test]
 async fn status_needs_no_login() {
-    let (node, _) = alone().await;
-    let nobody = Api::at(node.http());
+    let (node, _) = single_node().await;
+    let nobody = Api::new(node.http());
     for path in ["/status", "/status?format=text", "/api/v5/status"] {
         let text = nobody.get(path).await.text;
         assert!(text.contains("is started") && text.contains("is running"), "{path}: {text}");
@@ -91,8 +91,8 @@ async fn status_needs_no_login() {
 }
 
 #[tokio::test]
-async fn figures_have_emqx_names() {
-    let (node, api) = alone().await;
+async fn metrics_have_emqx_names() {
+    let (node, api) = single_node().await;
     let mut client = Raw::connect(node.mqtt(), &Connect::v5("one")).await;
     client.subscribe("a", 0).await;
     let stats = api.get("/api/v5/nodes/n1/stats").await.json;
@@ -103,7 +103,7 @@ async fn figures_have_emqx_names() {
     assert_eq!((&listener["name"], &listener["status"]["running"]), (&json!("default"), &json!(true)), "{listener}");
     assert_eq!(api.get("/api/v5/listeners/tcp:x").await.code(), "BAD_LISTENER_ID");
 
-    let page = Api::at(node.http()).get("/api/v5/prometheus/stats").await.text;
+    let page = Api::new(node.http()).get("/api/v5/prometheus/stats").await.text;
     for (name, value) in [
         ("packets_connect", 1),
         ("packets_connect_received", 1),
@@ -114,7 +114,7 @@ async fn figures_have_emqx_names() {
     ] {
         assert!(page.contains(&format!("\nemqx_{name} {value}\n")), "{name}: {page}");
     }
-    for name in GRAFANA.split_whitespace() {
+    for name in GRAFANA_METRICS.split_whitespace() {
         assert!(page.contains(&format!("\nemqx_{name} ")), "{name}: {page}");
     }
     let mut names: Vec<&str> = page.lines().filter(|line| line.starts_with("# TYPE")).collect();
@@ -128,17 +128,17 @@ async fn figures_have_emqx_names() {
 async fn authorization_cache_is_cleared_on_all_nodes() {
     let status = std::sync::Arc::new(std::sync::atomic::AtomicU16::new(204));
     let said = status.clone();
-    let service = tests::service::Service::start(move |_| (said.load(Relaxed), String::new())).await;
-    let (doors, url) = (Doors::new(), service.url());
+    let service = tests::http_service::Service::start(move |_| (said.load(Relaxed), String::new())).await;
+    let (doors, url) = (Logins::new(), service.url());
     let source = |options: NodeOptions| {
         options.set("authz.http.url", &url).set("authz.http.timeout", "1m").set("authz.cache_for", "1h")
     };
-    let cluster = tests::cluster::Cluster::start_with(2, |options| source(doors.open(options))).await;
+    let cluster = tests::cluster::Cluster::start_with(2, |options| source(doors.enable_http(options))).await;
     let mut device = tests::raw::Raw::connect(cluster.nodes[1].mqtt(), &tests::packet::Connect::v5("d")).await;
     assert_eq!(device.try_publish("a", b"").await, 0);
     status.store(403, Relaxed);
     assert_eq!(device.try_publish("a", b"").await, 0, "the answer is cached");
-    let api = key(&cluster.nodes[0], "security");
+    let api = api_as(&cluster.nodes[0], "security");
     let settings = api.get("/api/v5/authorization/settings").await.json;
     assert_eq!(settings["cache"], json!({ "enable": true, "ttl": "1h", "max_size": 32 }));
     assert_eq!(api.call("DELETE", "/api/v5/authorization/cache", None).await.status, 204);

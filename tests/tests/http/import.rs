@@ -6,14 +6,14 @@ use tests::packet::Connect;
 use tests::raw::Raw;
 use tokio::process::Command;
 
-use super::{Doors, key};
+use super::{Logins, api_as};
 
 const PATH: &str = "/api/v5/authentication/password_based:built_in_database";
 
 #[tokio::test]
 async fn import_keeps_groups_and_rules() {
-    let node = Node::start(Doors::new().open(NodeOptions::alone("n1").set("auth.identities", "true"))).await;
-    let api = key(&node, "security");
+    let node = Node::start(Logins::new().enable_http(NodeOptions::single("n1").set("auth.identities", "true"))).await;
+    let api = api_as(&node, "security");
     let import =
         async |query: &str, users: Value| api.call("POST", &format!("{PATH}/import_users?{query}"), Some(users)).await;
     let code = async |name, password| {
@@ -51,7 +51,7 @@ async fn import_keeps_groups_and_rules() {
 /// The command of EMQX's manual.
 #[tokio::test]
 async fn curl_uploads_a_table() {
-    let node = Node::start(Doors::new().open(NodeOptions::alone("n1").set("auth.identities", "true"))).await;
+    let node = Node::start(Logins::new().enable_http(NodeOptions::single("n1").set("auth.identities", "true"))).await;
     let directory = tempfile::tempdir().unwrap();
     let file = directory.path().join("users.csv");
     std::fs::write(&file, "user_id,password,is_superuser\nann,secret,false\nbob,secret,false\n").unwrap();
@@ -61,6 +61,6 @@ async fn curl_uploads_a_table() {
     let said: Value = serde_json::from_slice(&output.stdout).unwrap_or_else(|_| panic!("{output:?}"));
     assert_eq!((&said["total"], &said["success"]), (&json!(2), &json!(2)), "{said}");
     Raw::connect(node.mqtt(), &Connect::v5("one").login("bob", "secret")).await;
-    let log = key(&node, "security").get("/api/v5/audit?subject=bob").await.json;
+    let log = api_as(&node, "security").get("/api/v5/audit?subject=bob").await.json;
     assert_eq!(log["meta"]["count"], 1, "the audit log has the names in the file: {log}");
 }

@@ -4,18 +4,18 @@ use serde_json::{Value, json};
 use tests::api::Api;
 use tests::node::{Node, NodeOptions};
 
-use super::Doors;
+use super::Logins;
 
 const USERS: &str = "/authentication/password_based:built_in_database/users";
 
 #[tokio::test]
 async fn unknown_limits_refused() {
-    let doors = Doors::new();
-    let node = Node::start(doors.open(NodeOptions::alone("n1").set("auth.identities", "true"))).await;
+    let doors = Logins::new();
+    let node = Node::start(doors.enable_http(NodeOptions::single("n1").set("auth.identities", "true"))).await;
     let login = json!({ "username": "anna", "password": "anna" });
-    let login = Api::at(node.http()).call("POST", "/api/v5/login", Some(login)).await;
+    let login = Api::new(node.http()).call("POST", "/api/v5/login", Some(login)).await;
     let bearer = format!("Bearer {}", login.json["token"].as_str().unwrap());
-    let api = Api::at(node.http()).with("authorization", &bearer);
+    let api = Api::new(node.http()).header("authorization", &bearer);
     let call = async |method: &str, path: &str, body: &Value| {
         api.call(method, &format!("/api/v5{path}"), Some(body.clone())).await
     };

@@ -11,7 +11,7 @@ use tests::node::{Node, NodeOptions};
 use tests::packet::Connect;
 use tests::raw::Raw;
 
-use super::{Doors, key};
+use super::{Logins, api_as};
 
 const READINGS: usize = 5;
 
@@ -31,7 +31,7 @@ async fn read(api: &Api, path: &str, field: &str) -> BTreeMap<String, usize> {
 }
 
 /// Like [`read`], for a script that counts the pages first and then reads them from the last one.
-async fn read_back(api: &Api, path: &str, field: &str, limit: u64) -> BTreeMap<String, usize> {
+async fn read_backwards(api: &Api, path: &str, field: &str, limit: u64) -> BTreeMap<String, usize> {
     let mut found = BTreeMap::new();
     let first = api.get(&format!("{path}page=1")).await.json;
     let pages = first["meta"]["count"].as_u64().unwrap().div_ceil(limit);
@@ -55,7 +55,7 @@ fn assert_once(found: &BTreeMap<String, usize>, prefix: &str, count: usize, when
 struct Churn(Arc<AtomicBool>);
 
 impl Churn {
-    fn begin<F: Future<Output = ()> + Send>(round: impl Fn(usize) -> F + Send + 'static) -> Self {
+    fn start<F: Future<Output = ()> + Send>(round: impl Fn(usize) -> F + Send + 'static) -> Self {
         let is_over = Arc::new(AtomicBool::new(false));
         let seen = is_over.clone();
         tokio::spawn(async move {
@@ -77,17 +77,17 @@ impl Drop for Churn {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn steady_clients_and_their_topics_are_on_one_page() {
-    let doors = Doors::new();
-    let node = Node::start(doors.open(NodeOptions::alone("n1"))).await;
-    let (api, mqtt) = (key(&node, "administrator"), node.mqtt());
+async fn clients_and_topics_appear_once_under_churn() {
+    let doors = Logins::new();
+    let node = Node::start(doors.enable_http(NodeOptions::single("n1"))).await;
+    let (api, mqtt) = (api_as(&node, "administrator"), node.mqtt());
     let mut steady = Vec::new();
     for number in 0..120 {
         let mut client = Raw::connect(mqtt, &Connect::v5(&format!("steady-{number:03}"))).await;
         client.subscribe(&format!("steady/{number:03}"), 0).await;
         steady.push(client);
     }
-    let churn = Churn::begin(move |number| async move {
+    let churn = Churn::start(move |number| async move {
         let mut others = Vec::new();
         for name in ["other", "steadier", "zz"].iter().flat_map(|name| [0, 1, 2].map(|at| format!("{name}-{at}"))) {
             let mut client = Raw::connect(mqtt, &Connect::v5(&name)).await;
@@ -107,18 +107,18 @@ async fn steady_clients_and_their_topics_are_on_one_page() {
         ] {
             let (path, when) = (format!("/api/v5/{list}&"), format!("{list}, reading {reading}"));
             assert_once(&read(&api, &path, field).await, prefix, 120, &when);
-            assert_once(&read_back(&api, &path, field, 10).await, prefix, 120, &when);
+            assert_once(&read_backwards(&api, &path, field, 10).await, prefix, 120, &when);
         }
     }
     drop(churn);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn bans_and_users_that_stay_are_on_one_page() {
-    let doors = Doors::new();
-    let options = doors.open(NodeOptions::alone("n1")).set("auth.identities", "true");
+async fn bans_and_users_appear_once_under_churn() {
+    let doors = Logins::new();
+    let options = doors.enable_http(NodeOptions::single("n1")).set("auth.identities", "true");
     let node = Node::start(options).await;
-    let api = key(&node, "administrator");
+    let api = api_as(&node, "administrator");
     let users = "/api/v5/authentication/password_based:built_in_database/users";
     for number in 0..30 {
         let ban = json!({ "as": "clientid", "who": format!("steady-{number:02}") });
@@ -127,8 +127,9 @@ async fn bans_and_users_that_stay_are_on_one_page() {
         assert_eq!(api.call("POST", users, Some(user)).await.status, 201);
     }
     let at = node.http();
-    let churn = Churn::begin(move |_| async move {
-        let api = Api::at(at).with("authorization", &format!("Basic {}", super::base64("administrator:administrator")));
+    let churn = Churn::start(move |_| async move {
+        let api =
+            Api::new(at).header("authorization", &format!("Basic {}", super::base64("administrator:administrator")));
         api.call("POST", "/api/v5/banned", Some(json!({ "as": "clientid", "who": "other" }))).await;
         api.call("POST", users, Some(json!({ "user_id": "other" }))).await;
         api.call("DELETE", "/api/v5/banned/clientid/other", None).await;
@@ -143,16 +144,16 @@ async fn bans_and_users_that_stay_are_on_one_page() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_client_that_changes_nodes_is_on_one_page() {
-    let doors = Doors::new();
-    let cluster = Cluster::start_with(2, |options| doors.open(options)).await;
-    let api = key(&cluster.nodes[0], "administrator");
+async fn moving_client_appears_once() {
+    let doors = Logins::new();
+    let cluster = Cluster::start_with(2, |options| doors.enable_http(options)).await;
+    let api = api_as(&cluster.nodes[0], "administrator");
     let places = [cluster.nodes[0].mqtt(), cluster.nodes[1].mqtt()];
     let kept = |number: usize| Connect::v5(&format!("steady-{number:02}")).persistent();
     for number in 0..40 {
         Raw::connect(places[number % 2], &kept(number)).await.disconnect().await;
     }
-    let churn = Churn::begin(move |round| async move {
+    let churn = Churn::start(move |round| async move {
         let number = round * 7 % 40;
         Raw::connect(places[round / 40 % 2], &kept(number)).await.disconnect().await;
     });

@@ -4,20 +4,20 @@ use serde_json::{Value, json};
 use tests::api::{Api, Reply};
 use tests::node::{Node, NodeOptions};
 
-use super::{Doors, alone, key};
+use super::{Logins, api_as, single_node};
 
 async fn log_in(api: &Api, name: &str, password: &str) -> Reply {
     api.call("POST", "/api/v5/login", Some(json!({ "username": name, "password": password }))).await
 }
 
 fn bearer(node: &Node, reply: &Reply) -> Api {
-    Api::at(node.http()).with("authorization", &format!("Bearer {}", reply.json["token"].as_str().unwrap()))
+    Api::new(node.http()).header("authorization", &format!("Bearer {}", reply.json["token"].as_str().unwrap()))
 }
 
 #[tokio::test]
 async fn logout_ends_one_login() {
-    let (node, _) = alone().await;
-    let nobody = Api::at(node.http());
+    let (node, _) = single_node().await;
+    let nobody = Api::new(node.http());
     let anna = log_in(&nobody, "anna", "anna").await;
     assert_eq!((anna.status, &anna.json["role"]), (200, &json!("administrator")), "{anna:?}");
     assert_eq!((anna.header("set-cookie"), &anna.json["license"]["edition"]), (None, &json!("opensource")));
@@ -39,9 +39,9 @@ async fn logout_ends_one_login() {
 }
 
 #[tokio::test]
-async fn wrong_passwords_say_nothing_and_lock_the_name_for_a_while() {
-    let (node, _) = alone().await;
-    let nobody = Api::at(node.http());
+async fn failed_logins_look_alike_and_lock_out() {
+    let (node, _) = single_node().await;
+    let nobody = Api::new(node.http());
     let unknown = log_in(&nobody, "nobody", "x").await;
     for password in ["x", "x", "x", "x", "x", "y", "z", "anna ", "Anna"] {
         let wrong = log_in(&nobody, "anna", password).await;
@@ -52,17 +52,17 @@ async fn wrong_passwords_say_nothing_and_lock_the_name_for_a_while() {
 }
 
 #[tokio::test]
-async fn people_are_managed_as_in_emqx() {
-    let doors = Doors::new();
-    let node = Node::start(doors.open(NodeOptions::alone("n1").set("auth.identities", "true"))).await;
-    let nobody = Api::at(node.http());
+async fn dashboard_users_work_as_in_emqx() {
+    let doors = Logins::new();
+    let node = Node::start(doors.enable_http(NodeOptions::single("n1").set("auth.identities", "true"))).await;
+    let nobody = Api::new(node.http());
     let boss = bearer(&node, &log_in(&nobody, "anna", "anna").await);
     let new = json!({ "username": "eve", "password": "one", "role": "viewer", "description": "night shift" });
     let made = boss.call("POST", "/api/v5/users", Some(new.clone())).await;
     let shown = json!({ "username": "eve", "role": "viewer", "description": "night shift", "backend": "local" });
     assert_eq!((made.status, &made.json), (200, &shown), "{made:?}");
     assert_eq!(boss.call("POST", "/api/v5/users", Some(new)).await.status, 400, "there already");
-    assert_eq!(key(&node, "administrator").get("/api/v5/users").await.code(), "API_KEY_NOT_ALLOW");
+    assert_eq!(api_as(&node, "administrator").get("/api/v5/users").await.code(), "API_KEY_NOT_ALLOW");
 
     let eve = bearer(&node, &log_in(&nobody, "eve", "one").await);
     assert_eq!(eve.get("/api/v5/users").await.code(), "UNAUTHORIZED_ROLE");
@@ -85,29 +85,29 @@ async fn people_are_managed_as_in_emqx() {
 }
 
 #[tokio::test]
-async fn brokerctl_prints_a_link_that_lets_one_in() {
-    let (node, _) = alone().await;
+async fn dashboard_link_logs_in_once() {
+    let (node, _) = single_node().await;
     let printed = node.ctl().run(&["dashboard"]).await.ok();
     let url = printed["url"].as_str().unwrap();
     let secret = url.strip_prefix(&format!("http://{}/#/link/", node.http())).unwrap_or_else(|| panic!("{url}"));
-    let page = Api::at(node.http()).with("sec-fetch-site", "same-origin");
+    let page = Api::new(node.http()).header("sec-fetch-site", "same-origin");
     let open = async || page.call("POST", "/api/v5/login", Some(json!({ "link": secret }))).await;
     let first = open().await;
     let cookie = first.header("set-cookie").unwrap_or_else(|| panic!("{first:?}")).to_owned();
     assert!(cookie.contains("; HttpOnly; SameSite=Strict") && !cookie.contains("Secure"), "{cookie}");
     assert_eq!(open().await.code(), "BAD_LINK", "it opens once");
-    let page = page.with("cookie", cookie.split(';').next().unwrap());
+    let page = page.header("cookie", cookie.split(';').next().unwrap());
     assert_eq!(page.get("/api/v5/login").await.json["username"], "brokerctl");
     assert_eq!(page.call("DELETE", "/api/v5/clients/x", None).await.code(), "CLIENTID_NOT_FOUND");
 }
 
 #[tokio::test]
 async fn logout_ends_one_link() {
-    let (node, _) = alone().await;
+    let (node, _) = single_node().await;
     let open = async || {
         let printed = node.ctl().run(&["dashboard"]).await.ok();
         let link = printed["url"].as_str().unwrap().rsplit('/').next().unwrap().to_owned();
-        bearer(&node, &Api::at(node.http()).call("POST", "/api/v5/login", Some(json!({ "link": link }))).await)
+        bearer(&node, &Api::new(node.http()).call("POST", "/api/v5/login", Some(json!({ "link": link }))).await)
     };
     let (one, other) = (open().await, open().await);
     assert_eq!(one.call("POST", "/api/v5/logout", None).await.status, 204);
@@ -118,26 +118,26 @@ async fn logout_ends_one_link() {
 }
 
 #[tokio::test]
-async fn without_the_key_nothing_is_open_and_brokerctl_says_how() {
-    let node = Node::start(NodeOptions::alone("n1")).await;
+async fn http_is_off_by_default() {
+    let node = Node::start(NodeOptions::single("n1")).await;
     assert_eq!(node.reported().http, None);
     let refused = node.ctl().run(&["dashboard"]).await;
     assert!(refused.code != 0 && refused.stderr.contains("http.listen"), "{refused:?}");
 }
 
 #[tokio::test]
-async fn keys_and_people_are_read_again_without_a_restart() {
-    let doors = Doors::new();
-    let node = Node::start(doors.open(NodeOptions::alone("n1"))).await;
-    let former = bearer(&node, &log_in(&Api::at(node.http()), "anna", "anna").await);
+async fn auth_reload_rereads_keys_and_users() {
+    let doors = Logins::new();
+    let node = Node::start(doors.enable_http(NodeOptions::single("n1"))).await;
+    let former = bearer(&node, &log_in(&Api::new(node.http()), "anna", "anna").await);
     std::fs::write(doors.keys.path(), "operator:operator\n").unwrap();
     doors.people.write_users(&["eve"]);
-    assert_eq!(key(&node, "viewer").get("/api/v5/nodes").await.status, 200, "nothing was said yet");
+    assert_eq!(api_as(&node, "viewer").get("/api/v5/nodes").await.status, 200, "nothing was said yet");
     node.ctl().run(&["auth", "reload"]).await.ok();
-    assert_eq!(key(&node, "viewer").get("/api/v5/nodes").await.code(), "BAD_API_KEY_OR_SECRET");
+    assert_eq!(api_as(&node, "viewer").get("/api/v5/nodes").await.code(), "BAD_API_KEY_OR_SECRET");
     assert_eq!(former.get("/api/v5/nodes").await.code(), "TOKEN_TIME_OUT", "her password is none any more");
-    assert_eq!(key(&node, "operator").get("/api/v5/login").await.json["role"], "administrator");
-    let nobody = Api::at(node.http());
+    assert_eq!(api_as(&node, "operator").get("/api/v5/login").await.json["role"], "administrator");
+    let nobody = Api::new(node.http());
     assert_eq!(log_in(&nobody, "eve", "eve").await.status, 200);
     assert_eq!(log_in(&nobody, "anna", "anna").await.status, 401);
     std::fs::write(doors.keys.path(), "junk\n").unwrap();
@@ -145,15 +145,15 @@ async fn keys_and_people_are_read_again_without_a_restart() {
     let refused = node.ctl().run(&["auth", "reload"]).await;
     assert_eq!(log_in(&nobody, "eve", "eve").await.status, 401, "the other file is in force");
     assert!(refused.code != 0 && refused.stderr.contains("http.api_key_file"), "{refused:?}");
-    assert_eq!(key(&node, "operator").get("/api/v5/nodes").await.status, 200, "nothing has changed");
+    assert_eq!(api_as(&node, "operator").get("/api/v5/nodes").await.status, 200, "nothing has changed");
 }
 
 #[tokio::test]
 async fn an_api_key_neither_logs_in_nor_out() {
-    let (node, api) = alone().await;
+    let (node, api) = single_node().await;
     assert_eq!(api.call("POST", "/api/v5/logout", None).await.status, 400);
-    let basic = Api::at(node.http()).with("authorization", "Basic YW5uYTphbm5h"); // anna:anna
+    let basic = Api::new(node.http()).header("authorization", "Basic YW5uYTphbm5h"); // anna:anna
     assert_eq!(basic.get("/api/v5/nodes").await.code(), "BAD_API_KEY_OR_SECRET", "a person is no key");
-    assert_eq!(key(&node, "viewer").get("/api/v5/nodes").await.status, 200);
+    assert_eq!(api_as(&node, "viewer").get("/api/v5/nodes").await.status, 200);
     assert_eq!(api.get("/api/v5/login").await.json["role"], Value::from("administrator"));
 }

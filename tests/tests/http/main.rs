@@ -6,7 +6,6 @@ mod clients;
 mod cluster;
 mod credentials;
 mod emqx;
-mod encrypted;
 mod guards;
 mod import;
 mod limits;
@@ -17,6 +16,7 @@ mod permissions;
 mod publish;
 mod rules;
 mod scripts;
+mod tls;
 mod topic_tree;
 mod watch;
 
@@ -24,40 +24,40 @@ use std::path::PathBuf;
 
 use tests::api::Api;
 use tests::node::{Node, NodeOptions};
-use tests::users::Files;
+use tests::users::AuthFiles;
 
 /// Files with logins: an API key for each role, and dashboard users. Each secret or password equals its name.
-struct Doors {
+struct Logins {
     keys: tempfile::NamedTempFile,
-    people: Files,
+    people: AuthFiles,
 }
 
 const ROLES: [&str; 5] = ["administrator", "security", "operator", "viewer", "publisher"];
 
-impl Doors {
+impl Logins {
     fn new() -> Self {
         use std::io::Write;
         let mut keys = tempfile::NamedTempFile::new().unwrap();
         ROLES.iter().for_each(|role| writeln!(keys, "{role}:{role}:{role}").unwrap());
-        Self { keys, people: Files::new(&["anna", "bob"], "allow all all #\n") }
+        Self { keys, people: AuthFiles::new(&["anna", "bob"], "allow all all #\n") }
     }
 
-    fn open(&self, options: NodeOptions) -> NodeOptions {
+    fn enable_http(&self, options: NodeOptions) -> NodeOptions {
         let text = |path: PathBuf| path.display().to_string();
         let options = options.set("http.listen", "127.0.0.1:0").set("http.people_file", &text(self.people.passwords()));
         options.set("http.api_key_file", &text(self.keys.path().into())).set("http.roles", "[\"bob:viewer\"]")
     }
 }
 
-async fn alone() -> (Node, Api) {
-    let doors = Doors::new();
-    let node = Node::start(doors.open(NodeOptions::alone("n1"))).await;
-    let api = key(&node, "administrator");
+async fn single_node() -> (Node, Api) {
+    let doors = Logins::new();
+    let node = Node::start(doors.enable_http(NodeOptions::single("n1"))).await;
+    let api = api_as(&node, "administrator");
     (node, api)
 }
 
-fn key(node: &Node, role: &str) -> Api {
-    Api::at(node.http()).with("authorization", &format!("Basic {}", base64(&format!("{role}:{role}"))))
+fn api_as(node: &Node, role: &str) -> Api {
+    Api::new(node.http()).header("authorization", &format!("Basic {}", base64(&format!("{role}:{role}"))))
 }
 
 /// Encodes a text like `curl -u`.

@@ -7,16 +7,16 @@ use tests::api::Api;
 use tests::node::{Node, NodeOptions};
 use tests::packet::Connect;
 use tests::raw::Raw;
-use tests::wait::{SOON, eventually, soon};
+use tests::wait::{MAX_WAIT, eventually, soon};
 use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
 use tokio::net::TcpStream;
 
-use super::{Doors, alone, base64, key};
+use super::{Logins, api_as, base64, single_node};
 
 #[tokio::test]
-async fn every_file_comes_with_a_policy_that_lets_nothing_foreign_in() {
-    let (node, _) = alone().await;
-    let browser = Api::at(node.http());
+async fn every_file_has_a_strict_csp() {
+    let (node, _) = single_node().await;
+    let browser = Api::new(node.http());
     let page = browser.get("/").await;
     for file in page.text.split('"').filter(|word| word.starts_with("./")) {
         let file = browser.get(&file[1..]).await;
@@ -29,13 +29,13 @@ async fn every_file_comes_with_a_policy_that_lets_nothing_foreign_in() {
         );
     }
     let tag = page.header("etag").unwrap();
-    let again = browser.with("if-none-match", tag).get("/").await;
+    let again = browser.header("if-none-match", tag).get("/").await;
     assert_eq!((again.status, again.text.as_str()), (304, ""));
 }
 
-struct Live(BufReader<TcpStream>);
+struct LiveStream(BufReader<TcpStream>);
 
-impl Live {
+impl LiveStream {
     async fn open(address: std::net::SocketAddr) -> Self {
         let mut stream = TcpStream::connect(address).await.unwrap();
         let login = base64("viewer:viewer");
@@ -59,10 +59,10 @@ impl Live {
 
 #[tokio::test]
 async fn live_view_has_rates_and_outliers() {
-    let (node, _) = alone().await;
+    let (node, _) = single_node().await;
     let mut client = Raw::connect(node.mqtt(), &Connect::v5("<img src=x onerror=alert(1)>")).await;
     client.publish("t", b"x", 1).await;
-    let (mut one, mut other) = (Live::open(node.http()).await, Live::open(node.http()).await);
+    let (mut one, mut other) = (LiveStream::open(node.http()).await, LiveStream::open(node.http()).await);
     let look = one.next().await;
     assert_eq!((&look["nodes"][0]["name"], &look["nodes"][0]["state"]), (&"n1".into(), &"up".into()), "{look}");
     assert_eq!(look["nodes"][0]["stats"]["live_connections.count"], 1);
@@ -73,56 +73,58 @@ async fn live_view_has_rates_and_outliers() {
     assert_eq!(other.next().await["node"], "n1");
     drop((one, other));
     // Nobody watches any more. The next viewer is served like the first.
-    tokio::time::timeout(Duration::from_secs(60), async { Live::open(node.http()).await.next().await }).await.unwrap();
+    tokio::time::timeout(Duration::from_secs(60), async { LiveStream::open(node.http()).await.next().await })
+        .await
+        .unwrap();
 }
 
 #[tokio::test]
 #[ignore = "long: tests/nightly runs it"]
 async fn dashboard_is_accessible() {
-    let doors = Doors::new();
+    let doors = Logins::new();
     // The page adds a user without a group, and publishes as this user.
-    let options = NodeOptions::alone("n1").set("auth.identities", "true").set("auth.unrestricted_users", "true");
-    let node = Node::start(doors.open(options)).await;
+    let options = NodeOptions::single("n1").set("auth.identities", "true").set("auth.unrestricted_users", "true");
+    let node = Node::start(doors.enable_http(options)).await;
     let link = node.ctl().run(&["dashboard"]).await.ok()["url"].as_str().unwrap().to_owned();
-    tests::npm::browse("views.mjs", &[&link]).await;
+    tests::npm::run_browser("views.mjs", &[&link]).await;
 }
 
 #[tokio::test]
 #[ignore = "long: tests/nightly runs it"]
 async fn open_dashboard_does_not_leak() {
-    let doors = Doors::new();
-    let node = Node::start(doors.open(NodeOptions::alone("n1")).set("auth.identities", "true")).await;
+    let doors = Logins::new();
+    let node = Node::start(doors.enable_http(NodeOptions::single("n1")).set("auth.identities", "true")).await;
     let link = node.ctl().run(&["dashboard"]).await.ok()["url"].as_str().unwrap().to_owned();
-    tests::npm::browse("day.mjs", &[&link]).await;
+    tests::npm::run_browser("day.mjs", &[&link]).await;
 }
 
 #[tokio::test]
 async fn dashboard_shows_clients_of_dead_node_in_browser() {
-    let doors = Doors::new();
-    let node = Node::start(doors.open(NodeOptions::alone("n1"))).await;
+    let doors = Logins::new();
+    let node = Node::start(doors.enable_http(NodeOptions::single("n1"))).await;
     let link = node.ctl().run(&["dashboard"]).await.ok()["url"].as_str().unwrap().to_owned();
-    tests::npm::browse("dead_node.mjs", &[&link]).await;
+    tests::npm::run_browser("dead_node.mjs", &[&link]).await;
 }
 
 #[tokio::test]
 async fn dashboard_writes_tests_and_watches_rules_in_browser() {
-    let options = NodeOptions::alone("n1")
+    let options = NodeOptions::single("n1")
         .set("bridges.shop.address", &format!("http://{}", tests::ports::free()))
         .set("rules.fixed.sql", r#"SELECT topic FROM "fixed/+""#);
-    let doors = Doors::new();
-    let node = Node::start(doors.open(options)).await;
+    let doors = Logins::new();
+    let node = Node::start(doors.enable_http(options)).await;
     let link = node.ctl().run(&["dashboard"]).await.ok()["url"].as_str().unwrap().to_owned();
-    tests::npm::browse("rules.mjs", &[&link, &node.mqtt().to_string()]).await;
+    tests::npm::run_browser("rules.mjs", &[&link, &node.mqtt().to_string()]).await;
 }
 
 #[tokio::test]
 async fn dashboard_serves_daily_work_in_browser() {
-    let (doors, webhook, file) = (Doors::new(), tests::ports::free(), tempfile::NamedTempFile::new().unwrap());
+    let (doors, webhook, file) = (Logins::new(), tests::ports::free(), tempfile::NamedTempFile::new().unwrap());
     let options = |options: NodeOptions| {
         let options = options.set("bridges.shop.address", &format!("http://{webhook}"));
-        doors.open(options.set("bridges.shop.topic", "['orders/#']").set("bridges.shop.format", "single"))
+        doors.enable_http(options.set("bridges.shop.topic", "['orders/#']").set("bridges.shop.format", "single"))
     };
-    let first = NodeOptions { file: Some(file.path().into()), ..NodeOptions::clustered("n1", &[]) };
+    let first = NodeOptions { config_file: Some(file.path().into()), ..NodeOptions::clustered("n1", &[]) };
     let first = Node::start(options(first).set("mqtt.response_information", "<img src=x onerror=alert(1)>")).await;
     let _second = Node::start(options(NodeOptions::clustered("n2", &[first.cluster()]))).await;
     tests::cluster::wait_for_states(&first, &[("n1", "up"), ("n2", "up")]).await;
@@ -130,20 +132,20 @@ async fn dashboard_serves_daily_work_in_browser() {
     first.ctl().run(&["conf", "reload"]).await.ok();
     let link = first.ctl().run(&["dashboard"]).await.ok()["url"].as_str().unwrap().to_owned();
     let arguments = [&*link, &first.mqtt().to_string(), &webhook.to_string()];
-    tests::npm::browse("daily.mjs", &arguments).await;
+    tests::npm::run_browser("daily.mjs", &arguments).await;
 }
 
 /// EMQX's exporter reads the metrics of each listed bridge, and gives up without them.
 #[tokio::test]
-async fn bridges_have_rows_and_figures() {
-    let options = NodeOptions::alone("n1")
+async fn bridges_are_listed_with_metrics() {
+    let options = NodeOptions::single("n1")
         .set("bridges.cloud.address", &format!("mqtt://{}", tests::ports::free()))
         .set("bridges.cloud.topic", "['a/#']");
-    let node = Node::start(Doors::new().open(options)).await;
+    let node = Node::start(Logins::new().enable_http(options)).await;
     let mut client = Raw::connect(node.mqtt(), &Connect::v5("client")).await;
     client.publish("a/b", b"x", 1).await;
-    let api = key(&node, "viewer");
-    let row = eventually(SOON, "a message waits for the bridge", async || {
+    let api = api_as(&node, "viewer");
+    let row = eventually(MAX_WAIT, "a message waits for the bridge", async || {
         let rows = api.get("/api/v5/bridges").await.json;
         if rows[0]["waiting"] == 1 { Ok(rows[0].clone()) } else { Err(rows.to_string()) }
     })
@@ -155,5 +157,5 @@ async fn bridges_have_rows_and_figures() {
     assert!(row["reason"].as_str().unwrap().contains("cannot connect"), "{row}");
     assert_eq!(api.get("/api/v5/bridges/mqtt:cloud/metrics").await.json["metrics"]["queuing"], 1);
     assert_eq!(api.get("/api/v5/bridges/http:cloud/metrics").await.status, 404);
-    assert_eq!(Live::open(node.http()).await.next().await["bridges"][0]["name"], "cloud");
+    assert_eq!(LiveStream::open(node.http()).await.next().await["bridges"][0]["name"], "cloud");
 }

@@ -6,18 +6,18 @@ use tests::node::{Node, NodeOptions};
 use tests::packet::Connect;
 use tests::raw::Raw;
 use tests::tokens::Tokens;
-use tests::users::Files;
+use tests::users::AuthFiles;
 
-use super::{Doors, key};
+use super::{Logins, api_as};
 
 const CLIENTS: &str = "/api/v5/authorization/sources/built_in_database/rules/clients";
 const USERS: &str = "/api/v5/authorization/sources/built_in_database/rules/users";
 const ACCOUNTS: &str = "/api/v5/authentication/password_based:built_in_database/users";
 const ALL: &str = "/api/v5/authorization/sources/built_in_database/rules/all";
 
-async fn open() -> Node {
-    let options = NodeOptions::alone("n1").set("auth.identities", "true");
-    Node::start(Doors::new().open(options.set("listeners.tcp.default.allow_anonymous", "true"))).await
+async fn start_node() -> Node {
+    let options = NodeOptions::single("n1").set("auth.identities", "true");
+    Node::start(Logins::new().enable_http(options.set("listeners.tcp.default.allow_anonymous", "true"))).await
 }
 
 fn rule(permission: &str, action: &str, topic: &str) -> Value {
@@ -26,8 +26,8 @@ fn rule(permission: &str, action: &str, topic: &str) -> Value {
 
 #[tokio::test]
 async fn client_id_rules_apply_at_once() {
-    let node = open().await;
-    let api = key(&node, "security");
+    let node = start_node().await;
+    let api = api_as(&node, "security");
     let mut pump = Raw::connect(node.mqtt(), &Connect::v5("pump 7")).await;
     let mut fan = Raw::connect(node.mqtt(), &Connect::v5("fan")).await;
     let own = [rule("allow", "all", "pumps/${clientid}/#"), rule("deny", "subscribe", "pumps/#")];
@@ -81,18 +81,18 @@ async fn client_id_rules_apply_at_once() {
     for method in ["GET", "DELETE"] {
         assert_eq!(api.call(method, &one, None).await.code(), "NOT_FOUND");
     }
-    assert_eq!(key(&node, "viewer").get(CLIENTS).await.status, 403, "as those of users");
+    assert_eq!(api_as(&node, "viewer").get(CLIENTS).await.status, 403, "as those of users");
 }
 
 #[tokio::test]
-async fn user_rules_need_no_user_in_the_table() {
-    let (tokens, files) = (Tokens::default(), Files::new(&["ann"], ""));
-    let options = tokens.trusted_by(NodeOptions::alone("n1")).set("auth.sources", "file,jwt,identities");
+async fn user_rules_need_no_database_user() {
+    let (tokens, files) = (Tokens::default(), AuthFiles::new(&["ann"], ""));
+    let options = tokens.configure(NodeOptions::single("n1")).set("auth.sources", "file,jwt,identities");
     let options = options.set("auth.password_file", &files.passwords().display().to_string());
-    let node = Node::start(Doors::new().open(options)).await;
-    let api = key(&node, "security");
+    let node = Node::start(Logins::new().enable_http(options)).await;
+    let api = api_as(&node, "security");
     let ann = Connect::v5("of file").login("ann", "ann");
-    let bob = Connect::v5("of token").login("bob", &tokens.of("bob", Some(0)));
+    let bob = Connect::v5("of token").login("bob", &tokens.issue("bob", Some(0)));
     let mut clients = [Raw::connect(node.mqtt(), &ann).await, Raw::connect(node.mqtt(), &bob).await];
     let list =
         ["ann", "bob"].map(|name| json!({ "username": name, "rules": [rule("allow", "all", "own/${username}")] }));
@@ -135,9 +135,9 @@ async fn user_rules_need_no_user_in_the_table() {
 }
 
 #[tokio::test]
-async fn global_rules_are_asked_last() {
-    let node = open().await;
-    let api = key(&node, "security");
+async fn global_rules_apply_last() {
+    let node = start_node().await;
+    let api = api_as(&node, "security");
     let mut client = Raw::connect(node.mqtt(), &Connect::v5("c")).await;
     assert_eq!(api.get(ALL).await.json, json!({ "rules": [] }));
     let post = async |rules: &[Value]| api.call("POST", ALL, Some(json!({ "rules": rules }))).await.status;

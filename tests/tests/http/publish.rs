@@ -3,11 +3,11 @@ use tests::node::{Node, NodeOptions};
 use tests::packet::Connect;
 use tests::raw::Raw;
 
-use super::{Doors, alone, key};
+use super::{Logins, api_as, single_node};
 
 #[tokio::test]
-async fn a_message_comes_as_it_was_published_and_nobody_there_is_said() {
-    let (node, api) = alone().await;
+async fn publish_delivers_or_reports_no_subscribers() {
+    let (node, api) = single_node().await;
     let nobody = api.call("POST", "/api/v5/publish", Some(json!({ "topic": "pumps/7", "payload": "on" }))).await;
     assert_eq!(
         (nobody.status, &nobody.json),
@@ -38,15 +38,15 @@ async fn a_message_comes_as_it_was_published_and_nobody_there_is_said() {
 }
 
 #[tokio::test]
-async fn whoever_is_told_200_may_forget_the_message() {
-    let doors = Doors::new();
-    let options = NodeOptions::alone("n1").set("persistence.backend", "disk").set("node.workers", "2");
-    let mut node = Node::start(doors.open(options)).await;
+async fn acknowledged_publish_survives_restart() {
+    let doors = Logins::new();
+    let options = NodeOptions::single("n1").set("persistence.backend", "disk").set("node.workers", "2");
+    let mut node = Node::start(doors.enable_http(options)).await;
     let away = Connect::v5("away").persistent();
     let mut client = Raw::connect(node.mqtt(), &away).await;
     client.subscribe("t", 1).await;
-    client.abandon();
-    let api = key(&node, "publisher");
+    client.abort();
+    let api = api_as(&node, "publisher");
     for number in 0..20 {
         // The client id decides which worker publishes the message.
         let message = json!({ "topic": "t", "payload": number.to_string(), "qos": 1, "clientid": number.to_string() });
@@ -69,10 +69,10 @@ async fn whoever_is_told_200_may_forget_the_message() {
 /// The rules apply to clients, not to the API. This is still true when a restarted node publishes the message.
 #[tokio::test]
 async fn delayed_message_outlives_restart() {
-    let doors = Doors::new();
-    let options = NodeOptions::alone("n1").set("persistence.backend", "disk").set("auth.identities", "true");
-    let mut node = Node::start(doors.open(options.set("listeners.tcp.default.allow_anonymous", "true"))).await;
-    let api = key(&node, "administrator");
+    let doors = Logins::new();
+    let options = NodeOptions::single("n1").set("persistence.backend", "disk").set("auth.identities", "true");
+    let mut node = Node::start(doors.enable_http(options.set("listeners.tcp.default.allow_anonymous", "true"))).await;
+    let api = api_as(&node, "administrator");
     let rules = json!({ "rules": [{ "topic": "later", "permission": "deny", "action": "publish" }] });
     let path = "/api/v5/authorization/sources/built_in_database/rules/all";
     assert_eq!(api.call("POST", path, Some(rules)).await.status, 204);
@@ -85,17 +85,17 @@ async fn delayed_message_outlives_restart() {
         assert!(done.status == 200 && done.json["id"].is_string(), "{done:?}");
     }
     assert_eq!(client.receive().await.text(), "at once");
-    client.abandon();
+    client.abort();
     node.restart().await;
     let mut client = Raw::connect(node.mqtt(), &kept).await;
     while client.receive().await.text() != "later" {}
 }
 
 #[tokio::test]
-async fn message_without_subscribers_is_answered_on_an_idle_node_with_a_store() {
-    let doors = Doors::new();
-    let node = Node::start(doors.open(NodeOptions::alone("n1").set("persistence.backend", "disk"))).await;
+async fn idle_store_answers_publish_without_subscribers() {
+    let doors = Logins::new();
+    let node = Node::start(doors.enable_http(NodeOptions::single("n1").set("persistence.backend", "disk"))).await;
     let message = json!({ "topic": "t", "payload": "on", "qos": 1 });
-    let answer = key(&node, "publisher").call("POST", "/api/v5/publish", Some(message)).await;
+    let answer = api_as(&node, "publisher").call("POST", "/api/v5/publish", Some(message)).await;
     assert_eq!(answer.status, 202, "{answer:?}");
 }

@@ -11,7 +11,7 @@ use tests::raw::Raw;
 use tests::wait::within;
 use tokio::process::Command;
 
-use super::{Doors, alone};
+use super::{Logins, single_node};
 
 async fn run(program: impl AsRef<OsStr>, script: &str, node: &Node, login: [&str; 2]) {
     let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/http/scripts").join(script);
@@ -29,8 +29,8 @@ async fn run(program: impl AsRef<OsStr>, script: &str, node: &Node, login: [&str
 
 #[tokio::test]
 async fn startup_script_creates_a_user() {
-    let doors = Doors::new();
-    let node = Node::start(doors.open(NodeOptions::alone("n1").set("auth.identities", "true"))).await;
+    let doors = Logins::new();
+    let node = Node::start(doors.enable_http(NodeOptions::single("n1").set("auth.identities", "true"))).await;
     run("sh", "start_up.sh", &node, ["anna", "anna"]).await;
     let code = async |password| {
         let connect = Connect::v5("pump").login("pump-7", password);
@@ -43,8 +43,8 @@ async fn startup_script_creates_a_user() {
 }
 
 #[tokio::test]
-async fn a_service_lists_its_devices_and_ends_one() {
-    let (node, _) = alone().await;
+async fn script_lists_and_kicks_devices() {
+    let (node, _) = single_node().await;
     let mut devices = Vec::new();
     for number in 0..25 {
         devices.push(Raw::connect(node.mqtt(), &Connect::v5(&format!("device {number}"))).await);
@@ -54,8 +54,8 @@ async fn a_service_lists_its_devices_and_ends_one() {
 }
 
 #[tokio::test]
-async fn a_back_end_commands_a_device_and_sees_who_is_not_there() {
-    let (node, _) = alone().await;
+async fn script_publishes_device_commands() {
+    let (node, _) = single_node().await;
     let mut device = Raw::connect(node.mqtt(), &Connect::v5("here")).await;
     device.subscribe("devices/here/set", 1).await;
     run("node", "command.mjs", &node, ["publisher", "publisher"]).await;
@@ -63,9 +63,9 @@ async fn a_back_end_commands_a_device_and_sees_who_is_not_there() {
 }
 
 #[tokio::test]
-async fn a_service_puts_its_fleet_in_order_at_each_start() {
-    let doors = Doors::new();
-    let node = Node::start(doors.open(NodeOptions::alone("n1").set("auth.identities", "true"))).await;
+async fn script_provisions_users_and_rules() {
+    let doors = Logins::new();
+    let node = Node::start(doors.enable_http(NodeOptions::single("n1").set("auth.identities", "true"))).await;
     run(python(), "provision.py", &node, ["security", "security"]).await;
     let fleet = |client: &str, password| Connect::v5(client).login("fleet", password);
     assert_eq!(Raw::try_connect(node.mqtt(), &fleet("gate 1", "first")).await.1.code, 0x86, "it is replaced");
@@ -78,18 +78,18 @@ async fn a_service_puts_its_fleet_in_order_at_each_start() {
 }
 
 #[tokio::test]
-async fn an_exporter_finds_its_figures_by_name_and_type() {
-    let doors = Doors::new();
-    let options = NodeOptions::alone("n1").set("auth.identities", "true");
-    let node = Node::start(doors.open(options.set("listeners.tcp.default.allow_anonymous", "true"))).await;
+async fn exporter_finds_its_metrics() {
+    let doors = Logins::new();
+    let options = NodeOptions::single("n1").set("auth.identities", "true");
+    let node = Node::start(doors.enable_http(options.set("listeners.tcp.default.allow_anonymous", "true"))).await;
     let mut client = Raw::connect(node.mqtt(), &Connect::v5("one")).await;
     client.subscribe("a", 0).await;
     run(python(), "exporter.py", &node, ["viewer", "viewer"]).await;
 }
 
 #[tokio::test]
-async fn who_is_on_call_finds_commands_and_disconnects_from_a_shell() {
-    let (node, _) = alone().await;
+async fn shell_script_finds_and_kicks_clients() {
+    let (node, _) = single_node().await;
     let mut clients = Vec::new();
     for number in 0..30 {
         let name = if number < 20 { format!("pump-{number}") } else { format!("fan-{number}") };
@@ -99,5 +99,5 @@ async fn who_is_on_call_finds_commands_and_disconnects_from_a_shell() {
     for gone in &mut clients[..3] {
         gone.expect_close().await;
     }
-    clients[3].fence().await;
+    clients[3].ping().await;
 }

@@ -5,13 +5,13 @@ use tests::cluster::Cluster;
 use tests::packet::Connect;
 use tests::raw::Raw;
 
-use super::{Doors, alone, base64, key};
+use super::{Logins, api_as, base64, single_node};
 
 #[tokio::test]
 async fn samples_count_each_message_of_the_cluster_once() {
-    let doors = Doors::new();
-    let cluster = Cluster::start_with(2, |options| doors.open(options)).await;
-    let (api, watch) = (key(&cluster.nodes[0], "operator"), "/api/v5/topic_samples?watch=7&topic=a/%23");
+    let doors = Logins::new();
+    let cluster = Cluster::start_with(2, |options| doors.enable_http(options)).await;
+    let (api, watch) = (api_as(&cluster.nodes[0], "operator"), "/api/v5/topic_samples?watch=7&topic=a/%23");
     let mut first = Raw::connect(cluster.nodes[0].mqtt(), &Connect::v5("first")).await;
     let mut second = Raw::connect(cluster.nodes[1].mqtt(), &Connect::v5("second")).await;
     let mut subscriber = Raw::connect(cluster.nodes[0].mqtt(), &Connect::v5("subscriber")).await;
@@ -33,7 +33,7 @@ async fn samples_count_each_message_of_the_cluster_once() {
 
 #[tokio::test]
 async fn watchers_are_limited() {
-    let (_node, api) = alone().await;
+    let (_node, api) = single_node().await;
     let status = async |query: &str| api.get(&format!("/api/v5/topic_samples?{query}")).await.status;
     assert_eq!((status("topic=a").await, status("watch=1&topic=a/%23/b").await), (400, 400));
     for watch in 0..8 {
@@ -45,7 +45,7 @@ async fn watchers_are_limited() {
 
 #[tokio::test]
 async fn retained_messages_come_level_by_level() {
-    let (node, api) = alone().await;
+    let (node, api) = single_node().await;
     let mut client = Raw::connect(node.mqtt(), &Connect::v5("client")).await;
     for topic in (100..250).map(|number| format!("plant/{number}/temp")).chain(["plant/name".into(), "shop".into()]) {
         client.publish_retained(&topic, b"1", 1).await;

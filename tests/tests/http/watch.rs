@@ -7,7 +7,7 @@ use tests::wait::soon;
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
 use tokio::net::TcpStream;
 
-use super::{Doors, base64};
+use super::{Logins, base64};
 
 /// Sends a request whose answer is a stream, and returns its status.
 async fn open(address: SocketAddr, role: &str, path: &str, more: &str) -> (u16, BufReader<TcpStream>) {
@@ -44,8 +44,8 @@ const UPGRADE: &str = "Upgrade: websocket\r\nConnection: Upgrade\r\nSec-WebSocke
 
 #[tokio::test]
 async fn dashboard_traces_a_user() {
-    let doors = Doors::new();
-    let node = Node::start(doors.open(NodeOptions::alone("n1")).set("auth.identities", "true")).await;
+    let doors = Logins::new();
+    let node = Node::start(doors.enable_http(NodeOptions::single("n1")).set("auth.identities", "true")).await;
     let secret = node.ctl().run(&["users", "add", "pump-7"]).await.ok()["secret"].as_str().unwrap().to_owned();
     let (http, trace) = (node.http(), "/api/v5/trace?user=pump-7");
     assert_eq!(open(http, "viewer", trace, "").await.0, 403);
@@ -77,9 +77,11 @@ async fn dashboard_traces_a_user() {
 
 #[tokio::test]
 async fn dashboard_client_uses_reloaded_login_sources() {
-    let (doors, file) = (Doors::new(), tempfile::NamedTempFile::new().unwrap());
-    let node =
-        Node::start(doors.open(NodeOptions { file: Some(file.path().into()), ..NodeOptions::alone("n1") })).await;
+    let (doors, file) = (Logins::new(), tempfile::NamedTempFile::new().unwrap());
+    let node = Node::start(
+        doors.enable_http(NodeOptions { config_file: Some(file.path().into()), ..NodeOptions::single("n1") }),
+    )
+    .await;
     std::fs::write(&file, format!("auth.password_file = '{}'", doors.people.passwords().display())).unwrap();
     node.ctl().run(&["conf", "reload"]).await.ok();
     for (password, code) in [("wrong", 0x86), ("anna", 0)] {

@@ -22,7 +22,7 @@ async fn run(directory: &Path, arguments: &[&str]) -> Output {
 }
 
 /// Checks that brokerd fails with one message that contains all of `named`.
-async fn assert_says_in(directory: &Path, arguments: &[&str], named: &[&str]) {
+async fn assert_error_in(directory: &Path, arguments: &[&str], named: &[&str]) {
     let output = run(directory, arguments).await;
     let said = String::from_utf8_lossy(&output.stderr);
     assert!(!output.status.success(), "{arguments:?} is accepted\n{said}");
@@ -36,43 +36,43 @@ async fn assert_says_in(directory: &Path, arguments: &[&str], named: &[&str]) {
     assert!(!is_dump, "an inside view is no message:\n{said}");
 }
 
-async fn assert_says(arguments: &[&str], named: &[&str]) {
+async fn assert_error(arguments: &[&str], named: &[&str]) {
     let directory = tempfile::tempdir().unwrap();
-    assert_says_in(directory.path(), arguments, named).await;
+    assert_error_in(directory.path(), arguments, named).await;
 }
 
 #[tokio::test]
 async fn an_unknown_key_is_named() {
-    assert_says(&["--set", "mqtt.max_topic_length=5"], &["mqtt.max_topic_length"]).await;
-    assert_says(&["--set", "colour.of.the.shed=green"], &["colour"]).await;
+    assert_error(&["--set", "mqtt.max_topic_length=5"], &["mqtt.max_topic_length"]).await;
+    assert_error(&["--set", "colour.of.the.shed=green"], &["colour"]).await;
 }
 
 #[tokio::test]
-async fn an_unknown_key_in_a_file_is_named_with_the_file() {
+async fn unknown_key_error_names_the_file() {
     let directory = tempfile::tempdir().unwrap();
     let file = directory.path().join("brokerd.toml");
     std::fs::write(&file, "[node]\nnmae = \"n1\"\n").unwrap();
     let file = file.display().to_string();
-    assert_says_in(directory.path(), &["--config", &file], &["nmae", &file]).await;
+    assert_error_in(directory.path(), &["--config", &file], &["nmae", &file]).await;
 }
 
 #[tokio::test]
 async fn a_bad_address_is_named_with_its_key() {
     let set = "listeners.tcp.default.bind=nowhere:99999";
-    assert_says(&["--set", set], &["listeners.tcp.default.bind", "nowhere:99999"]).await;
-    assert_says(&["--set", "admin.listen=here"], &["admin.listen", "here"]).await;
+    assert_error(&["--set", set], &["listeners.tcp.default.bind", "nowhere:99999"]).await;
+    assert_error(&["--set", "admin.listen=here"], &["admin.listen", "here"]).await;
     let secret = ["--set", "cluster.secret=0123456789abcdef"];
-    assert_says(&["--set", "cluster.bind=7946", secret[0], secret[1]], &["cluster.bind", "7946"]).await;
+    assert_error(&["--set", "cluster.bind=7946", secret[0], secret[1]], &["cluster.bind", "7946"]).await;
 }
 
 #[tokio::test]
-async fn a_value_of_the_wrong_kind_is_named_with_its_key() {
-    assert_says(&["--set", "node.workers=many"], &["node.workers", "many"]).await;
-    assert_says(&["--set", "mqtt.receive_maximum=70000"], &["mqtt.receive_maximum", "70000"]).await;
+async fn wrong_type_error_names_the_key() {
+    assert_error(&["--set", "node.workers=many"], &["node.workers", "many"]).await;
+    assert_error(&["--set", "mqtt.receive_maximum=70000"], &["mqtt.receive_maximum", "70000"]).await;
 }
 
 #[tokio::test]
-async fn a_secret_that_is_too_short_is_refused_and_not_printed() {
+async fn short_secret_is_refused_and_hidden() {
     let directory = tempfile::tempdir().unwrap();
     let output = run(directory.path(), &["--set", "cluster.secret=opensesame"]).await;
     let said = String::from_utf8_lossy(&output.stderr);
@@ -86,24 +86,24 @@ async fn a_taken_port_is_named_with_its_key() {
     let holder = TcpListener::bind("127.0.0.1:0").unwrap();
     let address = holder.local_addr().unwrap().to_string();
     let set = format!("listeners.tcp.default.bind={address}");
-    assert_says(&["--set", &set], &["listeners.tcp.default.bind", &address]).await;
+    assert_error(&["--set", &set], &["listeners.tcp.default.bind", &address]).await;
     let set = format!("cluster.bind={address}");
     let secret = ["--set", "cluster.secret=0123456789abcdef"];
-    assert_says(&["--set", &set, secret[0], secret[1]], &["cluster.bind", &address]).await;
+    assert_error(&["--set", &set, secret[0], secret[1]], &["cluster.bind", &address]).await;
 }
 
 #[tokio::test]
-async fn a_file_that_cannot_be_read_is_named() {
-    assert_says(&["--config", "/nonexistent/brokerd.toml"], &["/nonexistent/brokerd.toml"]).await;
+async fn unreadable_file_is_named() {
+    assert_error(&["--config", "/nonexistent/brokerd.toml"], &["/nonexistent/brokerd.toml"]).await;
     let directory = tempfile::tempdir().unwrap();
     let folder = directory.path().display().to_string();
-    assert_says_in(directory.path(), &["--config", &folder], &[&folder]).await;
+    assert_error_in(directory.path(), &["--config", &folder], &[&folder]).await;
     let missing = "cluster.secret_file=/nonexistent/secret";
-    assert_says(&["--set", missing], &["cluster.secret_file", "/nonexistent/secret"]).await;
+    assert_error(&["--set", missing], &["cluster.secret_file", "/nonexistent/secret"]).await;
 }
 
 #[tokio::test]
-async fn a_file_that_is_no_toml_is_named_with_the_line() {
+async fn invalid_toml_error_names_the_line() {
     let directory = tempfile::tempdir().unwrap();
     let file = directory.path().join("brokerd.toml");
     std::fs::write(&file, "[node]\nname = n1 n2\n").unwrap();
@@ -115,34 +115,34 @@ async fn a_file_that_is_no_toml_is_named_with_the_line() {
 
 #[tokio::test]
 async fn a_live_admin_socket_refuses_the_start() {
-    let node = Node::start(NodeOptions::alone("n1")).await;
+    let node = Node::start(NodeOptions::single("n1")).await;
     let socket = node.admin_socket().display().to_string();
     let set = format!("admin.listen=unix:{socket}");
-    assert_says(&["--set", &set], &["admin.listen", &socket]).await;
+    assert_error(&["--set", &set], &["admin.listen", &socket]).await;
     node.ctl().run(&["status"]).await.ok();
 }
 
 #[tokio::test]
 async fn a_dead_admin_socket_is_replaced() {
-    let mut node = Node::start(NodeOptions::alone("n1")).await;
+    let mut node = Node::start(NodeOptions::single("n1")).await;
     node.restart().await; // killed by SIGKILL, so its socket file remains
     node.ctl().run(&["status"]).await.ok();
 }
 
 #[tokio::test]
 async fn a_data_directory_in_use_refuses_the_start() {
-    let node = Node::start(NodeOptions::alone("n1")).await;
+    let node = Node::start(NodeOptions::single("n1")).await;
     let data = node.data_dir().display().to_string();
     let set = format!("node.data_dir={data}");
-    assert_says(&["--set", &set], &["node.data_dir", &data]).await;
+    assert_error(&["--set", &set], &["node.data_dir", &data]).await;
 }
 
 #[tokio::test]
-async fn a_check_says_whether_the_configuration_is_good() {
+async fn check_config_reports_validity() {
     let directory = tempfile::tempdir().unwrap();
     let output = run(directory.path(), &["--check-config"]).await;
     assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
-    assert_says(&["--check-config", "--set", "node.workers=many"], &["node.workers", "many"]).await;
+    assert_error(&["--check-config", "--set", "node.workers=many"], &["node.workers", "many"]).await;
 }
 
 fn keys_that_take_a_zero() -> Vec<(String, &'static str)> {
@@ -167,10 +167,10 @@ fn keys_that_take_a_zero() -> Vec<(String, &'static str)> {
 
 /// CVE-2026-42209: a 0 in the configuration caused a division by zero when the first client connected.
 #[tokio::test]
-async fn a_broker_with_a_zero_wherever_one_is_allowed_serves() {
+async fn broker_works_with_all_allowed_zeros() {
     let zeros = keys_that_take_a_zero();
     assert!(zeros.len() > 10, "{zeros:?}");
-    let mut options = NodeOptions::alone("n1");
+    let mut options = NodeOptions::single("n1");
     for (key, zero) in &zeros {
         options = options.set(key, zero);
     }
@@ -182,7 +182,7 @@ async fn a_broker_with_a_zero_wherever_one_is_allowed_serves() {
 }
 
 #[tokio::test]
-async fn the_environment_sets_keys_too_and_is_named() {
+async fn invalid_environment_variable_is_reported() {
     let directory = tempfile::tempdir().unwrap();
     let mut command = tokio::process::Command::new(binaries::brokerd());
     command.arg("--check-config").env("BROKERD_NODE__WORKERS", "many").current_dir(directory.path());
@@ -198,7 +198,7 @@ async fn data_files_are_private() {
     let directory = tempfile::tempdir().unwrap();
     std::fs::set_permissions(directory.path(), std::fs::Permissions::from_mode(0o755)).unwrap();
     let data = directory.path().display().to_string();
-    let options = NodeOptions::alone("n1").set("node.data_dir", &data).set("persistence.backend", "disk");
+    let options = NodeOptions::single("n1").set("node.data_dir", &data).set("persistence.backend", "disk");
     let node = Node::start(options).await;
     let mut client = tests::raw::Raw::connect(node.mqtt(), &tests::packet::Connect::v5("c")).await;
     client.publish_retained("a", b"kept", 1).await;
@@ -208,7 +208,7 @@ async fn data_files_are_private() {
 }
 
 #[tokio::test]
-async fn a_file_that_somebody_else_can_change_is_told() {
+async fn file_of_another_user_is_reported() {
     if !rustix::process::geteuid().is_root() {
         println!("SKIPPED: only root can give files away");
         return;

@@ -4,12 +4,12 @@
 mod access;
 mod bridges;
 mod config;
-mod ending;
+mod exhaustion;
 mod overload;
 mod prometheus;
 mod reload;
 mod rules;
-mod runs_out;
+mod shutdown;
 mod sys;
 mod time;
 mod transport;

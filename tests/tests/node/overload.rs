@@ -3,22 +3,22 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use brokerd::broker::Given;
+use brokerd::broker::StartOptions;
 use tests::cluster::metric;
 use tests::ctl::Ctl;
 use tests::http::get;
-use tests::in_process::InProcess;
+use tests::in_process::InProcessNode;
 use tests::node::{Node, NodeOptions};
 use tests::packet::{Connect, PublishOut, Version};
 use tests::raw::Raw;
-use tests::wait::{SOON, eventually};
+use tests::wait::{MAX_WAIT, eventually};
 
 const SERVER_BUSY: u8 = 0x89;
 const MIB: u64 = 1 << 20;
 
 #[tokio::test]
-async fn clients_over_their_rate_are_read_later_and_nothing_is_lost() {
-    let options = NodeOptions::alone("n1").set("listeners.tcp.default.messages_rate", "200");
+async fn rate_limit_delays_without_loss() {
+    let options = NodeOptions::single("n1").set("listeners.tcp.default.messages_rate", "200");
     let node = Node::start(options.set("listeners.tcp.default.bytes_rate", "64KiB")).await;
     let mut subscriber = Raw::connect(node.mqtt(), &Connect::v5("subscriber")).await;
     subscriber.subscribe("t", 0).await;
@@ -29,7 +29,7 @@ async fn clients_over_their_rate_are_read_later_and_nothing_is_lost() {
     for number in 0..500_u32 {
         assert_eq!(subscriber.receive().await.payload, number.to_be_bytes(), "in order");
     }
-    fast.fence().await;
+    fast.ping().await;
     assert!(metric(&node, "client.over_rate").await > 0);
     assert_eq!(metric(&node, "listener.over_rate").await, 0);
 }
@@ -38,14 +38,17 @@ async fn clients_over_their_rate_are_read_later_and_nothing_is_lost() {
 async fn overloaded_node_refuses_new_clients() {
     let taken = Arc::new(AtomicU64::new(0));
     let memory = taken.clone();
-    let given = Given { memory: Some(Box::new(move || Some(memory.load(Ordering::Relaxed)))), ..Given::default() };
-    let node = InProcess::start(&["node.max_memory=100MiB", "health.listen=127.0.0.1:0"], given).await;
-    let ctl = Ctl::at(&node.admin);
+    let given = StartOptions {
+        memory: Some(Box::new(move || Some(memory.load(Ordering::Relaxed)))),
+        ..StartOptions::default()
+    };
+    let node = InProcessNode::start(&["node.max_memory=100MiB", "health.listen=127.0.0.1:0"], given).await;
+    let ctl = Ctl::new(&node.admin);
     let ready = async || get(node.health.unwrap(), "/readyz").await.unwrap();
     let connect = async |id: &str| Raw::try_connect(node.mqtt, &Connect::v5(id)).await.1.code;
     assert_eq!((ready().await.0, connect("before").await), (200, 0));
     taken.store(85 * MIB, Ordering::Relaxed);
-    let why = eventually(SOON, "it is not ready", async || {
+    let why = eventually(MAX_WAIT, "it is not ready", async || {
         let (status, why) = ready().await;
         if status == 503 { Ok(why) } else { Err(why) }
     })
@@ -54,7 +57,7 @@ async fn overloaded_node_refuses_new_clients() {
     assert_eq!(why, format!("overload: {expected}\n"));
     assert_eq!(connect("new").await, SERVER_BUSY);
     let alarms = async || ctl.run(&["alarms", "list"]).await.ok();
-    let alarm = eventually(SOON, "an alarm", async || alarms().await.get(0).cloned().ok_or(String::new())).await;
+    let alarm = eventually(MAX_WAIT, "an alarm", async || alarms().await.get(0).cloned().ok_or(String::new())).await;
     assert_eq!(alarm["name"], "overload");
     assert_eq!(alarm["statement"], "memory is low: new clients are refused");
     assert_eq!(alarm["fields"], serde_json::json!({ "used_mib": 85, "limit_mib": 100 }));
@@ -62,13 +65,13 @@ async fn overloaded_node_refuses_new_clients() {
     taken.store(75 * MIB, Ordering::Relaxed);
     assert_eq!(connect("newer").await, SERVER_BUSY, "a tenth below is where it ends");
     taken.store(69 * MIB, Ordering::Relaxed);
-    eventually(SOON, "it is ready again", async || {
+    eventually(MAX_WAIT, "it is ready again", async || {
         let (status, why) = ready().await;
         if status == 200 { Ok(()) } else { Err(why) }
     })
     .await;
     assert_eq!(connect("new").await, 0);
-    eventually(SOON, "no alarm", async || {
+    eventually(MAX_WAIT, "no alarm", async || {
         let alarms = alarms().await;
         if alarms.as_array().is_some_and(Vec::is_empty) { Ok(()) } else { Err(alarms.to_string()) }
     })
@@ -76,9 +79,9 @@ async fn overloaded_node_refuses_new_clients() {
 }
 
 #[tokio::test]
-async fn the_memory_that_counts_is_the_process_s_own() {
-    let node = Node::start(NodeOptions::alone("n1").set("node.max_memory", "1MiB")).await;
-    let refused = eventually(SOON, "a new client is refused", async || {
+async fn memory_limit_uses_process_memory() {
+    let node = Node::start(NodeOptions::single("n1").set("node.max_memory", "1MiB")).await;
+    let refused = eventually(MAX_WAIT, "a new client is refused", async || {
         let (_, connack) = Raw::try_connect(node.mqtt(), &Connect::v311("new")).await;
         if connack.code == 0 { Err("let in".to_owned()) } else { Ok(connack.code) }
     })

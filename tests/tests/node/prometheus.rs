@@ -8,7 +8,7 @@ use tests::http::get;
 use tests::node::{Node, NodeOptions};
 use tests::packet::Connect;
 use tests::raw::Raw;
-use tests::wait::{SOON, eventually};
+use tests::wait::{MAX_WAIT, eventually};
 
 fn config(name: &str) -> PathBuf {
     PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("../config").join(name)
@@ -32,13 +32,13 @@ fn promtool(arguments: &[&str], input: &str) -> Option<String> {
     (!output.status.success()).then(|| String::from_utf8_lossy(&said).into_owned())
 }
 
-fn names(text: &str) -> BTreeSet<&str> {
+fn metric_names(text: &str) -> BTreeSet<&str> {
     let words = text.split(|c: char| !c.is_ascii_alphanumeric() && c != '_');
     words.filter(|word| word.starts_with("brokerd_")).collect()
 }
 
 #[tokio::test]
-async fn what_is_served_is_what_rules_and_dashboard_ask_for() {
+async fn alerts_and_dashboard_use_existing_metrics() {
     let options =
         NodeOptions::clustered("n1", &[]).set("health.listen", "127.0.0.1:0").set("persistence.backend", "disk");
     let options = options
@@ -48,7 +48,7 @@ async fn what_is_served_is_what_rules_and_dashboard_ask_for() {
     let mut client = Raw::connect(node.mqtt(), &Connect::v5("one").persistent()).await;
     client.subscribe("t", 1).await;
     client.publish("t", b"x", 1).await;
-    let page = eventually(SOON, "the node runs the bridge", async || {
+    let page = eventually(MAX_WAIT, "the node runs the bridge", async || {
         let (status, page) = get(node.health(), "/metrics").await.unwrap();
         assert_eq!(status, 200);
         if page.contains("brokerd_bridge_up{") { Ok(page) } else { Err(page) }
@@ -61,22 +61,22 @@ async fn what_is_served_is_what_rules_and_dashboard_ask_for() {
     let commits = page.lines().find_map(|line| line.strip_prefix("brokerd_store_commit_seconds_count "));
     assert!(commits.unwrap().parse::<u64>().unwrap() > 0, "{page}");
 
-    let served = names(&page);
+    let served = metric_names(&page);
     for file in ["prometheus/alerts.yaml", "grafana/brokerd.json"] {
         let text = std::fs::read_to_string(config(file)).unwrap();
-        let unknown: Vec<_> = names(&text).difference(&served).copied().collect();
+        let unknown: Vec<_> = metric_names(&text).difference(&served).copied().collect();
         assert!(unknown.is_empty(), "{file} asks for what is not served: {unknown:?}");
     }
 }
 
 #[test]
-fn the_rules_fire_when_they_should() {
+fn alert_rules_pass_their_tests() {
     let cases = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/node/alerts.yaml");
     assert_eq!(promtool(&["test", "rules", cases], ""), None);
 }
 
 #[test]
-fn every_question_of_the_dashboard_can_be_answered() {
+fn dashboard_queries_are_valid() {
     let text = std::fs::read_to_string(config("grafana/brokerd.json")).unwrap();
     let dashboard: serde_json::Value = serde_json::from_str(&text).unwrap();
     let targets = dashboard["panels"].as_array().unwrap().iter().filter_map(|panel| panel["targets"].as_array());

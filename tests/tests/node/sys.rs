@@ -15,7 +15,7 @@ async fn client(node: &Node, name: &str) -> Raw {
 
 #[tokio::test]
 async fn sys_values_are_retained() {
-    let node = Node::start(NodeOptions::alone("b1").set("sys.interval", "1d")).await;
+    let node = Node::start(NodeOptions::single("b1").set("sys.interval", "1d")).await;
     let mut watcher = client(&node, "watcher").await;
     watcher.subscribe("$SYS/broker/version", 0).await;
     let version = watcher.receive().await;
@@ -27,13 +27,13 @@ async fn sys_values_are_retained() {
     assert_eq!(watcher.receive().await.payload, b"b1");
     let mut all = client(&node, "all").await;
     all.subscribe("$SYS/#", 0).await;
-    let topics = all.fence().await.len();
+    let topics = all.ping().await.len();
     assert!(topics > 100, "{topics} values under $SYS");
 }
 
 #[tokio::test]
-async fn values_are_published_again_and_count_what_happened() {
-    let node = Node::start(NodeOptions::alone("b1").set("sys.interval", "100ms")).await;
+async fn values_are_updated_periodically() {
+    let node = Node::start(NodeOptions::single("b1").set("sys.interval", "100ms")).await;
     let mut watcher = client(&node, "watcher").await;
     watcher.subscribe("$SYS/brokers/b1/stats/live_connections/count", 0).await;
     let _other = client(&node, "other").await;
@@ -45,44 +45,44 @@ async fn values_are_published_again_and_count_what_happened() {
 }
 
 /// Waits until a value of mosquitto's tree is `expected`.
-async fn until(watcher: &mut Raw, name: &str, expected: &str) {
+async fn wait_for_value(watcher: &mut Raw, name: &str, expected: &str) {
     let topic = format!("$SYS/broker/{name}");
     watcher.subscribe(&topic, 0).await;
     soon(&topic, async { while watcher.receive().await.payload != expected.as_bytes() {} }).await;
     watcher.unsubscribe(&topic).await;
-    watcher.fence().await;
+    watcher.ping().await;
 }
 
 #[tokio::test]
 async fn stored_messages_are_counted() {
-    let node = Node::start(NodeOptions::alone("b1").set("sys.interval", "100ms")).await;
+    let node = Node::start(NodeOptions::single("b1").set("sys.interval", "100ms")).await;
     let (mut watcher, mut publisher) = (client(&node, "watcher").await, client(&node, "publisher").await);
     let mut away = Raw::connect(node.mqtt(), &Connect::v5("away").persistent()).await;
     away.subscribe("queued", 1).await;
     away.disconnect().await;
-    until(&mut watcher, "clients/inactive", "1").await;
-    until(&mut watcher, "clients/maximum", "3").await;
+    wait_for_value(&mut watcher, "clients/inactive", "1").await;
+    wait_for_value(&mut watcher, "clients/maximum", "3").await;
     let mut slow = client(&node, "slow").await;
     slow.subscribe("sent", 1).await;
     publisher.publish("queued", b"12345", 1).await;
     publisher.publish("sent", b"1234", 1).await;
     publisher.publish_retained("kept", b"123", 1).await;
-    until(&mut watcher, "publish/bytes/received", "12").await;
-    until(&mut watcher, "messages/inflight", "1").await;
-    until(&mut watcher, "messages/stored", "3").await;
-    until(&mut watcher, "store/messages/bytes", "26").await; // with the topics
+    wait_for_value(&mut watcher, "publish/bytes/received", "12").await;
+    wait_for_value(&mut watcher, "messages/inflight", "1").await;
+    wait_for_value(&mut watcher, "messages/stored", "3").await;
+    wait_for_value(&mut watcher, "store/messages/bytes", "26").await; // with the topics
     assert_eq!(slow.receive().await.payload, b"1234");
-    until(&mut watcher, "store/messages/count", "2").await;
+    wait_for_value(&mut watcher, "store/messages/count", "2").await;
 }
 
 /// The manual of mosquitto 2.0 and its exporters know these names. Only `connection` has no meaning here.
 #[tokio::test]
 async fn exporters_find_the_names_of_mosquitto() {
-    let node = Node::start(NodeOptions::alone("b1")).await;
+    let node = Node::start(NodeOptions::single("b1")).await;
     let mut watcher = client(&node, "watcher").await;
     watcher.subscribe("$SYS/broker/#", 0).await;
     let mut found = BTreeSet::new();
-    for packet in watcher.fence().await {
+    for packet in watcher.ping().await {
         let Packet::Publish(publish) = packet else { panic!("{packet:?}") };
         found.insert(publish.topic.trim_start_matches("$SYS/broker/").to_owned());
     }
@@ -101,7 +101,7 @@ async fn exporters_find_the_names_of_mosquitto() {
 
 #[tokio::test]
 async fn sys_is_hidden_and_read_only() {
-    let node = Node::start(NodeOptions::alone("b1").set("sys.interval", "100ms")).await;
+    let node = Node::start(NodeOptions::single("b1").set("sys.interval", "100ms")).await;
     let mut wide = client(&node, "wide").await;
     for filter in ["#", "+/broker/uptime", "+/#", "+/brokers"] {
         wide.subscribe(filter, 0).await;
@@ -113,7 +113,7 @@ async fn sys_is_hidden_and_read_only() {
     }
     wide.expect_silence().await;
     watcher.unsubscribe("$SYS/broker/uptime").await;
-    watcher.fence().await;
+    watcher.ping().await;
     wide.publish("$SYS/broker/uptime", b"forged", 1).await;
     wide.publish_retained("$SYS/broker/mine", b"forged", 1).await;
     watcher.subscribe("$SYS/broker/mine", 0).await;
@@ -121,22 +121,22 @@ async fn sys_is_hidden_and_read_only() {
 }
 
 #[tokio::test]
-async fn an_interval_of_zero_leaves_no_tree() {
-    let node = Node::start(NodeOptions::alone("b1").set("sys.interval", "0s")).await;
+async fn zero_interval_disables_sys() {
+    let node = Node::start(NodeOptions::single("b1").set("sys.interval", "0s")).await;
     let mut watcher = client(&node, "watcher").await;
     watcher.subscribe("$SYS/#", 0).await;
     watcher.expect_silence().await;
 }
 
 #[tokio::test]
-async fn each_node_of_a_cluster_speaks_for_itself() {
+async fn each_node_publishes_only_its_own_values() {
     let first = Node::start(NodeOptions::clustered("b1", &[]).set("sys.interval", "100ms")).await;
     let second = Node::start(NodeOptions::clustered("b2", &[first.cluster()]).set("sys.interval", "100ms")).await;
     let mut watcher = client(&second, "watcher").await;
     watcher.subscribe("$SYS/brokers", 0).await;
     while watcher.receive().await.payload != b"b1,b2" {}
     watcher.unsubscribe("$SYS/brokers").await;
-    watcher.fence().await;
+    watcher.ping().await;
     watcher.subscribe("$SYS/brokers/+/uptime", 0).await;
     for _ in 0..4 {
         assert_eq!(watcher.receive().await.topic, "$SYS/brokers/b2/uptime", "what b1 says is for its own clients");
@@ -144,8 +144,8 @@ async fn each_node_of_a_cluster_speaks_for_itself() {
 }
 
 #[tokio::test]
-async fn mosquitto_sub_reads_it() {
-    let node = Node::start(NodeOptions::alone("b1")).await;
+async fn mosquitto_sub_reads_sys() {
+    let node = Node::start(NodeOptions::single("b1")).await;
     let mut watcher = Subscriber::start(node.mqtt(), &["-v", "-t", "$SYS/broker/uptime"]).await;
     let line = watcher.message().await;
     assert!(line.starts_with("$SYS/broker/uptime ") && line.ends_with(" seconds"), "{line}");

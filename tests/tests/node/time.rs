@@ -5,33 +5,33 @@ use std::time::Duration;
 
 use tests::clock::Clock;
 use tests::node::{Node, NodeOptions};
-use tests::packet::{Connect, PublishOut, Version, property_four};
+use tests::packet::{Connect, PublishOut, Version, property_u32};
 use tests::raw::Raw;
 use tests::read::Packet;
-use tests::wait::{SOON, eventually};
+use tests::wait::{MAX_WAIT, eventually};
 
 const DAY: i64 = 86_400;
 
 #[tokio::test]
 async fn stored_times_ignore_clock_changes() {
     for (steps, is_restarted) in [([-DAY, 0], false), ([-DAY, 0], true), ([0, -DAY], true)] {
-        let clock = Clock::off_by(steps[0]);
-        let options = NodeOptions::alone("b1").set("persistence.backend", "disk").clock(&clock);
+        let clock = Clock::with_offset(steps[0]);
+        let options = NodeOptions::single("b1").set("persistence.backend", "disk").clock(&clock);
         let mut node = Node::start(options).await;
         let connect = Connect::v5("away").persistent(); // for an hour
         let mut away = Raw::connect(node.mqtt(), &connect).await;
         away.subscribe("q", 1).await;
         away.disconnect().await;
         let mut publisher = Raw::connect(node.mqtt(), &Connect::v5("publisher")).await;
-        let an_hour = PublishOut { properties: property_four(2, 3600), ..PublishOut::new("q", b"an hour", 1, 1) };
-        publisher.exchange(an_hour.clone()).await;
-        publisher.exchange(an_hour.retained()).await;
+        let an_hour = PublishOut { properties: property_u32(2, 3600), ..PublishOut::new("q", b"an hour", 1, 1) };
+        publisher.publish_packet(an_hour.clone()).await;
+        publisher.publish_packet(an_hour.retained()).await;
         clock.set(steps[1]);
         if is_restarted {
             node.terminate().await;
             node.restart().await;
         }
-        let (mut away, connack) = Raw::connect_with_answer(node.mqtt(), &connect).await;
+        let (mut away, connack) = Raw::connect_with_ack(node.mqtt(), &connect).await;
         assert!(connack.session_present, "the session: {steps:?}, restarted: {is_restarted}");
         for _ in 0..2 {
             assert_eq!(away.receive().await.payload, b"an hour", "{steps:?}, restarted: {is_restarted}");
@@ -44,12 +44,12 @@ async fn stored_times_ignore_clock_changes() {
 
 /// Like a board without a battery, whose clock starts a day behind until NTP sets it.
 #[tokio::test]
-async fn a_clock_that_is_behind_at_the_start_delays_nothing() {
-    let clock = Clock::off_by(0);
-    let options = NodeOptions::alone("b1").set("persistence.backend", "disk").clock(&clock);
+async fn late_clock_at_start_delays_no_expiry() {
+    let clock = Clock::with_offset(0);
+    let options = NodeOptions::single("b1").set("persistence.backend", "disk").clock(&clock);
     let mut node = Node::start(options).await;
     let an_hour = Connect::v5("an hour").persistent();
-    let half_an_hour = Connect { properties: property_four(17, 1800), ..Connect::v5("half an hour").persistent() };
+    let half_an_hour = Connect { properties: property_u32(17, 1800), ..Connect::v5("half an hour").persistent() };
     for connect in [&an_hour, &half_an_hour] {
         let mut away = Raw::connect(node.mqtt(), connect).await;
         away.subscribe("late", 1).await;
@@ -57,24 +57,24 @@ async fn a_clock_that_is_behind_at_the_start_delays_nothing() {
     }
     let mut publisher = Raw::connect(node.mqtt(), &Connect::v5("publisher")).await;
     publisher.publish("$delayed/1800/late", b"half an hour", 1).await;
-    let expires = PublishOut { properties: property_four(2, 1800), ..PublishOut::new("late", b"expired", 1, 9) };
-    publisher.exchange(expires).await;
-    let valid = PublishOut { properties: property_four(2, 1800), ..PublishOut::new("state", b"half an hour", 1, 2) };
-    publisher.exchange(valid.retained()).await;
+    let expires = PublishOut { properties: property_u32(2, 1800), ..PublishOut::new("late", b"expired", 1, 9) };
+    publisher.publish_packet(expires).await;
+    let valid = PublishOut { properties: property_u32(2, 1800), ..PublishOut::new("state", b"half an hour", 1, 2) };
+    publisher.publish_packet(valid.retained()).await;
     node.kill9();
     clock.set(-DAY);
     node.restart().await;
-    let since = Connect { properties: property_four(17, 1800), ..Connect::v5("since").persistent() };
+    let since = Connect { properties: property_u32(17, 1800), ..Connect::v5("since").persistent() };
     Raw::connect(node.mqtt(), &since).await.disconnect().await;
     clock.set(2400); // it was off for 40 minutes
-    eventually(SOON, "what was kept is as old as it is", async || {
+    eventually(MAX_WAIT, "what was kept is as old as it is", async || {
         let rows = node.ctl().run(&["sessions", "list"]).await.ok();
         if rows.to_string().contains("half an hour") { Err(rows.to_string()) } else { Ok(()) }
     })
     .await;
-    let mut away = Raw::connect(node.mqtt(), &an_hour).await.patient(SOON);
+    let mut away = Raw::connect(node.mqtt(), &an_hour).await.timeout(MAX_WAIT);
     assert_eq!(away.receive().await.payload, b"half an hour", "what was delayed is overdue, and the other has expired");
-    let present = async |connect: &Connect| Raw::connect_with_answer(node.mqtt(), connect).await.1.session_present;
+    let present = async |connect: &Connect| Raw::connect_with_ack(node.mqtt(), connect).await.1.session_present;
     assert_eq!((present(&half_an_hour).await, present(&since).await), (false, true));
     let mut reader = Raw::connect(node.mqtt(), &Connect::v5("reader")).await;
     reader.subscribe("state", 1).await;
@@ -83,8 +83,8 @@ async fn a_clock_that_is_behind_at_the_start_delays_nothing() {
 
 #[tokio::test]
 async fn uptime_ignores_clock_changes() {
-    let clock = Clock::off_by(-DAY);
-    let node = Node::start(NodeOptions::alone("b1").set("sys.interval", "100ms").clock(&clock)).await;
+    let clock = Clock::with_offset(-DAY);
+    let node = Node::start(NodeOptions::single("b1").set("sys.interval", "100ms").clock(&clock)).await;
     clock.set(DAY);
     let mut watcher = Raw::connect(node.mqtt(), &Connect::v5("watcher")).await;
     for (topic, most) in [("$SYS/broker/uptime", 60), ("$SYS/brokers/+/uptime", 60_000)] {
@@ -93,19 +93,19 @@ async fn uptime_ignores_clock_changes() {
         let uptime: u64 = payload.split(' ').next().unwrap().parse().unwrap();
         assert!(uptime < most, "{topic} says {payload}");
         watcher.unsubscribe(topic).await;
-        watcher.fence().await;
+        watcher.ping().await;
     }
     let said = node.ctl().run(&["broker"]).await.ok();
     assert!(said["uptime"].as_u64().unwrap() < 60, "{said}");
 }
 
 #[tokio::test]
-async fn a_client_that_wrote_in_time_stays_when_the_node_was_stopped() {
-    let node = Node::start(NodeOptions::alone("b1")).await;
+async fn paused_node_does_not_expire_keep_alive() {
+    let node = Node::start(NodeOptions::single("b1")).await;
     let connect = Connect { keep_alive: 1, ..Connect::v5("client") };
     let mut client = Raw::connect(node.mqtt(), &connect).await;
-    node.stop();
-    eventually(SOON, "all its threads stand still", async || {
+    node.pause();
+    eventually(MAX_WAIT, "all its threads stand still", async || {
         let mut threads =
             std::fs::read_dir(format!("/proc/{}/task", node.pid())).unwrap().map(|thread| thread.unwrap().path());
         let is_stopped = |thread: PathBuf| {
@@ -115,9 +115,9 @@ async fn a_client_that_wrote_in_time_stays_when_the_node_was_stopped() {
     })
     .await;
     client.send(&[0xC0, 0]).await;
-    let answer = tokio::time::timeout(Duration::from_secs(3), client.next_or_end()).await;
+    let answer = tokio::time::timeout(Duration::from_secs(3), client.next_packet()).await;
     assert!(answer.is_err(), "who is stopped does not answer, however long that is waited for");
-    node.cont();
-    assert_eq!(client.next_or_end().await, Some(Packet::Pingresp));
-    client.fence().await;
+    node.resume();
+    assert_eq!(client.next_packet().await, Some(Packet::Pingresp));
+    client.ping().await;
 }

@@ -9,8 +9,8 @@ use tests::node::{Node, NodeOptions};
 use tests::packet::{self, Connect, DISCONNECT, PINGREQ, PublishOut, Version, Will};
 use tests::raw::Raw;
 use tests::read::{self, Packet};
-use tests::seed::Seeded;
-use tests::wait::{SOON, eventually, soon};
+use tests::seed::Rng;
+use tests::wait::{MAX_WAIT, eventually, soon};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 
@@ -19,8 +19,8 @@ fn open_files(node: &Node) -> usize {
 }
 
 /// Waits until no client is listed. Clients cannot know when the broker has noticed that they left.
-async fn nobody_is_left(node: &Node) {
-    eventually(SOON, "no client and no topic is listed", async || {
+async fn wait_for_no_clients(node: &Node) {
+    eventually(MAX_WAIT, "no client and no topic is listed", async || {
         let clients = node.ctl().run(&["clients", "list"]).await.ok();
         let topics = node.ctl().run(&["topics", "list"]).await.ok();
         let none = serde_json::json!([]);
@@ -30,20 +30,20 @@ async fn nobody_is_left(node: &Node) {
 }
 
 /// Aborts connections at every point of a client's first packets, and also causes refusals.
-async fn break_off(address: SocketAddr, rounds: usize) {
+async fn abort_connections(address: SocketAddr, rounds: usize) {
     let connect = Connect::v5("breaks").will(Will::new("w", &"x".repeat(3000))).login("name", "password").encode();
     let filters: Vec<_> = (0..50).map(|number| format!("{number}/+/x")).collect();
     let filters: Vec<_> = filters.iter().map(|filter| (filter.as_str(), 1)).collect();
     let subscribe = packet::subscribe(Version::V5, 1, &filters);
     let mut bad_will = Will::new("w", &"x".repeat(3000));
-    bad_will.properties = packet::property_four(0x18, 1).repeat(2);
+    bad_will.properties = packet::property_u32(0x18, 1).repeat(2);
     let refused = Connect::v5("refused").will(bad_will).encode();
     let publish = PublishOut::new("t", &[0; 2000], 2, 1).encode(Version::V5);
     let whole = [connect, subscribe, publish].concat();
     for round in 0..rounds {
         let mut client = Raw::open(address, Version::V5).await;
         client.send(&whole[..round * 37 % whole.len()]).await;
-        client.abandon();
+        client.abort();
         let mut client = Raw::open(address, Version::V5).await;
         client.send(&refused).await;
         client.expect_close().await;
@@ -52,23 +52,23 @@ async fn break_off(address: SocketAddr, rounds: usize) {
 
 #[tokio::test]
 async fn broken_connections_leak_nothing() {
-    let node = Node::start(NodeOptions::alone("n1").set("node.workers", "2")).await;
-    break_off(node.mqtt(), 500).await;
-    let (files, memory) = (open_files(&node), node.allocated());
-    break_off(node.mqtt(), 1500).await;
-    eventually(SOON, "all sockets are closed", async || {
+    let node = Node::start(NodeOptions::single("n1").set("node.workers", "2")).await;
+    abort_connections(node.mqtt(), 500).await;
+    let (files, memory) = (open_files(&node), node.anon_rss());
+    abort_connections(node.mqtt(), 1500).await;
+    eventually(MAX_WAIT, "all sockets are closed", async || {
         let open = open_files(&node);
         if open <= files + 2 { Ok(()) } else { Err(format!("{open} open files, {files} before")) }
     })
     .await;
-    let grown = node.allocated().saturating_sub(memory);
+    let grown = node.anon_rss().saturating_sub(memory);
     // 1,500 wills of 3,000 bytes, and as many subscriptions, would need more.
     assert!(grown < 3 << 20, "{grown} bytes are left of 3,000 connections");
-    nobody_is_left(&node).await;
+    wait_for_no_clients(&node).await;
 }
 
 /// Connects and then sends random packets, several times.
-async fn live(address: SocketAddr, name: String, mut chance: Seeded) {
+async fn random_client(address: SocketAddr, name: String, mut chance: Rng) {
     for life in 0..12 {
         let version = *chance.pick(&[Version::V31, Version::V311, Version::V5]);
         let mut connect = Connect::new(version, &name);
@@ -92,7 +92,7 @@ async fn live(address: SocketAddr, name: String, mut chance: Seeded) {
         }
         match chance.below(3) {
             0 => client.disconnect().await,
-            1 => client.abandon(),
+            1 => client.abort(),
             _ => {
                 client.send(&[DISCONNECT, &packet::subscribe(version, 9, &[("a", 0)])].concat()).await;
                 client.expect_close().await;
@@ -104,19 +104,19 @@ async fn live(address: SocketAddr, name: String, mut chance: Seeded) {
 
 #[tokio::test]
 async fn random_subscriptions_leak_nothing() {
-    let mut chance = Seeded::announce("sequences");
-    let mut node = Node::start(NodeOptions::alone("n1")).await;
-    let lives = (0..8).map(|number| tokio::spawn(live(node.mqtt(), format!("client{number}"), chance.child())));
+    let mut chance = Rng::from_env("sequences");
+    let mut node = Node::start(NodeOptions::single("n1")).await;
+    let lives = (0..8).map(|number| tokio::spawn(random_client(node.mqtt(), format!("client{number}"), chance.fork())));
     for life in lives.collect::<Vec<_>>() {
         life.await.expect("a client that is served");
     }
     assert_eq!(node.exit_status(), None);
     assert!(!node.log().contains("panicked"), "{}", node.log());
-    nobody_is_left(&node).await;
+    wait_for_no_clients(&node).await;
 }
 
 /// One of many clients that compete for the same client id, on any node and with traffic.
-async fn contend(addresses: Vec<SocketAddr>, mut chance: Seeded) {
+async fn contend(addresses: Vec<SocketAddr>, mut chance: Rng) {
     for round in 0..30 {
         let mut client = Raw::open(*chance.pick(&addresses), Version::V5).await;
         let mut connect = Connect::v5("wanted").will(Will::new("storm", "will"));
@@ -128,23 +128,23 @@ async fn contend(addresses: Vec<SocketAddr>, mut chance: Seeded) {
         client.send(&all[..all.len() - chance.below(2) * chance.below(20)]).await;
         // Whoever wins, a CONNACK or the end of the connection arrives.
         if chance.below(2) == 0 {
-            client.next_or_end().await;
+            client.next_packet().await;
         }
-        client.abandon();
+        client.abort();
     }
 }
 
 #[tokio::test]
 async fn takeover_storm_leaves_one_owner() {
-    let mut chance = Seeded::announce("takeovers");
+    let mut chance = Rng::from_env("takeovers");
     let mut cluster = Cluster::start(2).await;
     let addresses: Vec<_> = cluster.nodes.iter().map(Node::mqtt).collect();
-    let storm = (0..8).map(|_| tokio::spawn(contend(addresses.clone(), chance.child())));
+    let storm = (0..8).map(|_| tokio::spawn(contend(addresses.clone(), chance.fork())));
     for one in storm.collect::<Vec<_>>() {
         one.await.expect("a contender that is answered");
     }
     // A CONNECT whose client did not wait may arrive late, and take the id over.
-    eventually(SOON, "the nodes are done with all of them", async || {
+    eventually(MAX_WAIT, "the nodes are done with all of them", async || {
         let rows = cluster.nodes[0].ctl().run(&["listeners"]).await.ok();
         let left: u64 = rows.as_array().unwrap().iter().filter_map(|row| row["current_conn"].as_u64()).sum();
         if left == 0 { Ok(()) } else { Err(rows.to_string()) }
@@ -155,7 +155,7 @@ async fn takeover_storm_leaves_one_owner() {
     let mut publisher = Raw::connect(addresses[1], &Connect::v5("publisher")).await;
     publisher.publish("after", b"served", 1).await;
     while last.receive().await.topic != "after" {}
-    eventually(SOON, "one owner is left", async || {
+    eventually(MAX_WAIT, "one owner is left", async || {
         let rows = cluster.nodes[1].ctl().run(&["clients", "list"]).await.ok();
         let owners = rows.as_array().unwrap().iter().filter(|row| row["clientid"] == "wanted").count();
         if owners == 1 { Ok(()) } else { Err(rows.to_string()) }
@@ -206,7 +206,7 @@ async fn until_closed(stream: &mut TcpStream) -> Vec<u8> {
 async fn wrong_packet_closes_a_websocket() {
     // A CONNACK that waits for a store is never sent if the connection closes first, and no DISCONNECT may precede it.
     let node = Node::start(
-        NodeOptions::alone("n1").set("persistence.backend", "memory").set("listeners.ws.default.bind", "127.0.0.1:0"),
+        NodeOptions::single("n1").set("persistence.backend", "memory").set("listeners.ws.default.bind", "127.0.0.1:0"),
     )
     .await;
     let mut wrong = vec![];
@@ -222,13 +222,13 @@ async fn wrong_packet_closes_a_websocket() {
             match packet {
                 Packet::Connack(_) => {}
                 Packet::Disconnect(code) => reason = Some(code),
-                other => wrong.push(format!("{}: answered with {other:?}", case.what)),
+                other => wrong.push(format!("{}: answered with {other:?}", case.name)),
             }
             at += length;
         }
         let is_right = reason.map_or(case.reasons.is_empty(), |code| case.reasons.contains(&code));
         if !is_right {
-            wrong.push(format!("{}: closed with {reason:02x?}, expected {:02x?}", case.what, case.reasons));
+            wrong.push(format!("{}: closed with {reason:02x?}, expected {:02x?}", case.name, case.reasons));
         }
     }
     assert!(wrong.is_empty(), "{} reactions are wrong:\n{}", wrong.len(), wrong.join("\n"));
@@ -236,7 +236,7 @@ async fn wrong_packet_closes_a_websocket() {
 
 #[tokio::test]
 async fn packet_may_exceed_its_websocket_frame() {
-    let node = Node::start(NodeOptions::alone("n1").set("listeners.ws.default.bind", "127.0.0.1:0")).await;
+    let node = Node::start(NodeOptions::single("n1").set("listeners.ws.default.bind", "127.0.0.1:0")).await;
     let mut watcher = Raw::connect(node.mqtt(), &Connect::v5("watcher")).await;
     watcher.subscribe("#", 0).await;
     let mut stream = web_socket(node.listener("ws:default")).await;

@@ -6,21 +6,21 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use brokerd::access::{Conversation, Mechanism, Principal, Step};
-use brokerd::broker::Given;
-use tests::in_process::InProcess;
+use brokerd::broker::StartOptions;
+use tests::in_process::InProcessNode;
 use tests::packet::{self, Connect, DISCONNECT, PublishOut, Version, auth};
 use tests::raw::Raw;
 use tests::read::{Connack, Packet};
 
 const CONTINUE: u8 = 0x18;
-const AGAIN: u8 = 0x19;
+const REAUTHENTICATE: u8 = 0x19;
 const METHOD: &str = "MIRROR";
 
 /// The client sends its name, is asked for the name in reverse, and is welcomed. Names that begin with `!` are
 /// commands.
 struct Mirror;
 
-struct Mirroring {
+struct MirrorExchange {
     name: Option<String>,
 }
 
@@ -30,11 +30,11 @@ impl Mechanism for Mirror {
     }
 
     fn begin(&self) -> Box<dyn Conversation> {
-        Box::new(Mirroring { name: None })
+        Box::new(MirrorExchange { name: None })
     }
 }
 
-impl Conversation for Mirroring {
+impl Conversation for MirrorExchange {
     fn step<'a>(&'a mut self, data: Option<&'a [u8]>) -> Pin<Box<dyn Future<Output = Step> + Send + 'a>> {
         Box::pin(async move {
             let said = String::from_utf8_lossy(data.unwrap_or_default()).into_owned();
@@ -59,19 +59,19 @@ fn mirrored(name: &str) -> String {
     name.chars().rev().collect()
 }
 
-async fn node() -> InProcess {
-    InProcess::start(&[], mirror()).await
+async fn node() -> InProcessNode {
+    InProcessNode::start(&[], mirror()).await
 }
 
-fn mirror() -> Given {
-    Given { mechanisms: vec![Arc::new(Mirror)], ..Given::default() }
+fn mirror() -> StartOptions {
+    StartOptions { mechanisms: vec![Arc::new(Mirror)], ..StartOptions::default() }
 }
 
 fn connect(client_id: &str, name: &str) -> Connect {
     Connect::v5(client_id).property(packet::authentication(METHOD, name.as_bytes()))
 }
 
-async fn asked(node: &InProcess, connect: &Connect) -> Raw {
+async fn start_auth(node: &InProcessNode, connect: &Connect) -> Raw {
     let mut client = Raw::open(node.mqtt, Version::V5).await;
     client.send(&connect.encode()).await;
     expect_auth(&mut client, CONTINUE, "mirror").await;
@@ -94,8 +94,8 @@ async fn expect_connack(client: &mut Raw) -> Connack {
     }
 }
 
-async fn admitted(node: &InProcess, client_id: &str, name: &str) -> Raw {
-    let mut client = asked(node, &connect(client_id, name)).await;
+async fn authenticate(node: &InProcessNode, client_id: &str, name: &str) -> Raw {
+    let mut client = start_auth(node, &connect(client_id, name)).await;
     client.send(&auth(CONTINUE, METHOD, mirrored(name).as_bytes())).await;
     assert_eq!(expect_connack(&mut client).await.code, 0);
     client
@@ -104,7 +104,7 @@ async fn admitted(node: &InProcess, client_id: &str, name: &str) -> Raw {
 #[tokio::test]
 async fn correct_auth_exchange_is_accepted() {
     let node = node().await;
-    let mut client = asked(&node, &connect("c", "anna")).await;
+    let mut client = start_auth(&node, &connect("c", "anna")).await;
     client.send(&auth(CONTINUE, METHOD, b"anna")).await;
     let connack = expect_connack(&mut client).await;
     assert_eq!((connack.code, connack.properties.text(0x15)), (0, Some(METHOD)));
@@ -118,7 +118,7 @@ async fn correct_auth_exchange_is_accepted() {
 #[tokio::test]
 async fn wrong_auth_exchange_is_refused() {
     let node = node().await;
-    let mut client = asked(&node, &connect("c", "bob")).await;
+    let mut client = start_auth(&node, &connect("c", "bob")).await;
     client.send(&auth(CONTINUE, METHOD, b"bob?")).await;
     assert_eq!(client.expect_close().await, Some(0x87));
     assert_eq!(client.reason_string.as_deref(), Some("not authorized"));
@@ -135,37 +135,37 @@ async fn auth_exchange_accepts_only_auth() {
     let cases: [(&str, Vec<u8>); 7] = [
         ("another method", auth(CONTINUE, "OTHER", b"anna")),
         ("no method", vec![0xf0, 2, CONTINUE, 0]),
-        ("a re-authentication", auth(AGAIN, METHOD, b"anna")),
+        ("a re-authentication", auth(REAUTHENTICATE, METHOD, b"anna")),
         ("success, which is the server's to say", auth(0, METHOD, b"anna")),
         ("a PUBLISH", publish),
         ("a PINGREQ", vec![0xc0, 0]),
         ("a second CONNECT", connect("c", "anna").encode()),
     ];
-    let mut witness = admitted(&node, "witness", "wit").await;
+    let mut witness = authenticate(&node, "witness", "wit").await;
     witness.subscribe("#", 0).await;
     for (what, bytes) in cases {
-        let mut client = asked(&node, &connect("c", "anna")).await;
+        let mut client = start_auth(&node, &connect("c", "anna")).await;
         client.send(&bytes).await;
         assert_eq!(client.expect_close().await, Some(0x82), "{what}");
     }
-    let mut client = asked(&node, &connect("c", "anna")).await;
+    let mut client = start_auth(&node, &connect("c", "anna")).await;
     client.send(&[0xf0, 2, 0x55, 0]).await;
     assert_eq!(client.expect_close().await, Some(0x81), "a reason code that AUTH does not have");
     witness.expect_silence().await;
 }
 
 #[tokio::test]
-async fn a_disconnect_during_the_exchange_ends_it_without_a_word() {
+async fn disconnect_ends_auth_silently() {
     let node = node().await;
-    let mut client = asked(&node, &connect("c", "anna")).await;
+    let mut client = start_auth(&node, &connect("c", "anna")).await;
     client.send(DISCONNECT).await;
     assert_eq!(client.expect_close().await, None);
 }
 
 #[tokio::test]
-async fn what_was_sent_behind_the_last_auth_waits_for_the_connack() {
+async fn packets_after_auth_wait_for_connack() {
     let node = node().await;
-    let mut client = asked(&node, &connect("c", "anna")).await;
+    let mut client = start_auth(&node, &connect("c", "anna")).await;
     let mut bytes = auth(CONTINUE, METHOD, b"anna");
     bytes.extend(packet::subscribe(Version::V5, 7, &[("t", 0)]));
     bytes.extend(PublishOut::new("t", b"early", 0, 0).encode(Version::V5));
@@ -176,25 +176,25 @@ async fn what_was_sent_behind_the_last_auth_waits_for_the_connack() {
 }
 
 #[tokio::test]
-async fn the_whole_exchange_has_the_time_of_a_connect() {
-    let node = InProcess::start(&["mqtt.connect_timeout=300ms"], mirror()).await;
+async fn connect_timeout_covers_auth_exchange() {
+    let node = InProcessNode::start(&["mqtt.connect_timeout=300ms"], mirror()).await;
     let begin = Instant::now();
-    let mut silent = asked(&node, &connect("c", "anna")).await;
+    let mut silent = start_auth(&node, &connect("c", "anna")).await;
     assert_eq!(silent.expect_close().await, Some(0x87), "the client says no more");
-    let mut waiting = asked(&node, &connect("c", "!stall")).await;
+    let mut waiting = start_auth(&node, &connect("c", "!stall")).await;
     waiting.send(&auth(CONTINUE, METHOD, b"?")).await;
     assert_eq!(waiting.expect_close().await, Some(0x89), "the mechanism does not answer");
-    let mut client = admitted(&node, "c", "anna").await;
-    client.send(&auth(AGAIN, METHOD, b"anna")).await;
+    let mut client = authenticate(&node, "c", "anna").await;
+    client.send(&auth(REAUTHENTICATE, METHOD, b"anna")).await;
     expect_auth(&mut client, CONTINUE, "mirror").await;
     assert_eq!(client.expect_close().await, Some(0x87), "nor does it when it authenticates again");
     assert!(begin.elapsed() >= Duration::from_millis(900), "each had its 300 ms");
 }
 
 #[tokio::test]
-async fn an_exchange_without_end_is_ended_after_sixteen_rounds() {
+async fn auth_ends_after_sixteen_rounds() {
     let node = node().await;
-    let mut client = asked(&node, &connect("c", "!endless")).await;
+    let mut client = start_auth(&node, &connect("c", "!endless")).await;
     let mut rounds = 1;
     loop {
         client.send(&auth(CONTINUE, METHOD, b"?")).await;
@@ -208,12 +208,12 @@ async fn an_exchange_without_end_is_ended_after_sixteen_rounds() {
 }
 
 #[tokio::test]
-async fn a_client_authenticates_again_while_its_messages_flow() {
+async fn messages_flow_during_reauthentication() {
     let node = node().await;
-    let mut client = admitted(&node, "c", "anna").await;
+    let mut client = authenticate(&node, "c", "anna").await;
     client.subscribe("t", 1).await;
     for _ in 0..2 {
-        client.send(&auth(AGAIN, METHOD, b"anna")).await;
+        client.send(&auth(REAUTHENTICATE, METHOD, b"anna")).await;
         expect_auth(&mut client, CONTINUE, "mirror").await;
         client.publish("t", b"meanwhile", 1).await;
         assert_eq!(client.receive().await.text(), "meanwhile");
@@ -227,8 +227,8 @@ async fn a_client_authenticates_again_while_its_messages_flow() {
 async fn failed_reauthentication_disconnects() {
     let node = node().await;
     for (again, answer) in [("anna", "wrong"), ("otto", "otto")] {
-        let mut client = admitted(&node, "c", "anna").await;
-        client.send(&auth(AGAIN, METHOD, again.as_bytes())).await;
+        let mut client = authenticate(&node, "c", "anna").await;
+        client.send(&auth(REAUTHENTICATE, METHOD, again.as_bytes())).await;
         expect_auth(&mut client, CONTINUE, "mirror").await;
         client.send(&auth(CONTINUE, METHOD, answer.as_bytes())).await;
         assert_eq!(client.expect_close().await, Some(0x87), "{again}");
@@ -237,19 +237,19 @@ async fn failed_reauthentication_disconnects() {
 }
 
 #[tokio::test]
-async fn an_auth_out_of_turn_or_of_another_method_closes_with_0x82() {
+async fn unexpected_auth_is_a_protocol_error() {
     let node = node().await;
     for (what, packet) in [
         ("nothing to continue", auth(CONTINUE, METHOD, b"x")),
-        ("another method", auth(AGAIN, "OTHER", b"anna")),
-        ("no method", vec![0xf0, 2, AGAIN, 0]),
+        ("another method", auth(REAUTHENTICATE, "OTHER", b"anna")),
+        ("no method", vec![0xf0, 2, REAUTHENTICATE, 0]),
         ("no body", vec![0xf0, 0]),
-        ("twice", [auth(AGAIN, METHOD, b"anna"), auth(AGAIN, METHOD, b"anna")].concat()),
+        ("twice", [auth(REAUTHENTICATE, METHOD, b"anna"), auth(REAUTHENTICATE, METHOD, b"anna")].concat()),
     ] {
-        let mut client = admitted(&node, "c", "anna").await;
+        let mut client = authenticate(&node, "c", "anna").await;
         client.send(&packet).await;
         let mut reason = None;
-        while let Some(packet) = client.next_or_end().await {
+        while let Some(packet) = client.next_packet().await {
             if let Packet::Disconnect(code) = packet {
                 reason = Some(code);
             }
@@ -257,34 +257,34 @@ async fn an_auth_out_of_turn_or_of_another_method_closes_with_0x82() {
         assert_eq!(reason, Some(0x82), "{what}");
     }
     let mut plain = Raw::connect(node.mqtt, &Connect::v5("plain")).await;
-    plain.send(&auth(AGAIN, METHOD, b"anna")).await;
+    plain.send(&auth(REAUTHENTICATE, METHOD, b"anna")).await;
     assert_eq!(plain.expect_close().await, Some(0x82), "CONNECT named no method");
     let mut old = Raw::connect(node.mqtt, &Connect::v311("old")).await;
-    old.send(&auth(AGAIN, METHOD, b"anna")).await;
+    old.send(&auth(REAUTHENTICATE, METHOD, b"anna")).await;
     assert_eq!(old.expect_close().await, None, "3.x has no AUTH, and no word for that");
 }
 
 #[tokio::test]
-async fn the_session_of_one_user_is_not_given_to_another() {
+async fn other_user_cannot_take_the_session() {
     let node = node().await;
-    let mut client = asked(&node, &connect("c", "anna").persistent()).await;
+    let mut client = start_auth(&node, &connect("c", "anna").persistent()).await;
     client.send(&auth(CONTINUE, METHOD, b"anna")).await;
     assert_eq!(expect_connack(&mut client).await.code, 0);
-    let mut other = asked(&node, &connect("c", "otto").persistent()).await;
+    let mut other = start_auth(&node, &connect("c", "otto").persistent()).await;
     other.send(&auth(CONTINUE, METHOD, b"otto")).await;
     assert_eq!(other.expect_close().await, Some(0x87));
     client.expect_silence().await;
 }
 
 #[tokio::test]
-async fn what_a_client_does_not_take_ends_the_exchange_unsent() {
+async fn oversized_auth_response_is_not_sent() {
     let node = node().await;
-    let small = |size| connect("c", "anna").property(packet::property_four(0x27, size));
+    let small = |size| connect("c", "anna").property(packet::property_u32(0x27, size));
     let mut client = Raw::open(node.mqtt, Version::V5).await;
     client.send(&small(20).encode()).await; // the CONNACK does not fit either, so the client cannot be served
-    assert_eq!(client.next_or_end().await, None);
+    assert_eq!(client.next_packet().await, None);
     // The CONNACK has 25 bytes, or 40 with the final message of the mechanism.
-    let mut client = asked(&node, &small(39)).await;
+    let mut client = start_auth(&node, &small(39)).await;
     client.send(&auth(CONTINUE, METHOD, b"anna")).await;
-    assert_eq!(client.next_or_end().await, None);
+    assert_eq!(client.next_packet().await, None);
 }

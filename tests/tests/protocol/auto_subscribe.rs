@@ -3,13 +3,13 @@
 use tests::node::{Node, NodeOptions};
 use tests::packet::Connect;
 use tests::raw::Raw;
-use tests::users::Files;
+use tests::users::AuthFiles;
 
 const INBOX: &str = r#"[{topic="inbox/%c",qos=1},{topic="of/%u/#"}]"#;
 
 #[tokio::test]
 async fn auto_subscription_lasts_until_unsubscribe() {
-    let node = Node::start(NodeOptions::alone("b1").set("auto_subscribe", INBOX)).await;
+    let node = Node::start(NodeOptions::single("b1").set("auto_subscribe", INBOX)).await;
     let mut other = Raw::connect(node.mqtt(), &Connect::v5("other").login("bob", "x")).await;
     other.publish_retained("inbox/c1", b"kept", 1).await;
     let mut client = Raw::connect(node.mqtt(), &Connect::v5("c1").login("ann", "x")).await;
@@ -28,8 +28,8 @@ async fn auto_subscription_lasts_until_unsubscribe() {
 }
 
 #[tokio::test]
-async fn a_client_id_with_a_wildcard_is_given_nothing() {
-    let node = Node::start(NodeOptions::alone("b1").set("auto_subscribe", INBOX)).await;
+async fn wildcard_client_id_gets_no_subscription() {
+    let node = Node::start(NodeOptions::single("b1").set("auto_subscribe", INBOX)).await;
     let mut nosy = Raw::connect(node.mqtt(), &Connect::v5("#")).await;
     let mut other = Raw::connect(node.mqtt(), &Connect::v311("other")).await;
     other.publish("inbox/c1", b"x", 1).await;
@@ -38,8 +38,8 @@ async fn a_client_id_with_a_wildcard_is_given_nothing() {
 }
 
 #[tokio::test]
-async fn the_rules_are_asked_for_it() {
-    let files = Files::new(&["ann"], "allow user ann publish #\nallow user ann subscribe of/#\n");
+async fn auto_subscription_is_authorized() {
+    let files = AuthFiles::new(&["ann"], "allow user ann publish #\nallow user ann subscribe of/#\n");
     let node = Node::start(files.node().set("auto_subscribe", INBOX)).await;
     let mut ann = Raw::connect(node.mqtt(), &Connect::v5("c1").login("ann", "ann")).await;
     ann.publish("inbox/c1", b"not allowed", 1).await;

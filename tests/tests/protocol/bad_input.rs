@@ -9,7 +9,7 @@ use tests::read::Packet;
 
 /// Sends one invalid packet, and returns the error in the broker's reaction, if any.
 async fn try_case(broker: &Broker, case: &Case, connects_first: bool) -> Result<(), String> {
-    let connect = Connect::new(case.version, &broker.own("rude"));
+    let connect = Connect::new(case.version, &broker.unique("rude"));
     let mut client = if connects_first {
         Raw::connect(broker.address(), &connect).await
     } else {
@@ -18,11 +18,11 @@ async fn try_case(broker: &Broker, case: &Case, connects_first: bool) -> Result<
     // The broker must ignore what follows. An answer to it shows that the broker accepted the invalid packet.
     client.send(&[&case.bytes[..], PINGREQ].concat()).await;
     let mut reason = None;
-    while let Some(packet) = client.next_or_end().await {
+    while let Some(packet) = client.next_packet().await {
         match packet {
             Packet::Disconnect(code) => reason = Some(code),
             Packet::Connack(connack) if connack.code != 0 && !connects_first => reason = Some(connack.code),
-            other => return Err(format!("{}: answered with {other:?}", case.what)),
+            other => return Err(format!("{}: answered with {other:?}", case.name)),
         }
     }
     let is_right = match reason {
@@ -30,23 +30,23 @@ async fn try_case(broker: &Broker, case: &Case, connects_first: bool) -> Result<
         None => case.reasons.is_empty(),
     };
     let expected = &case.reasons;
-    if is_right { Ok(()) } else { Err(format!("{}: closed with {reason:02x?}, expected {expected:02x?}", case.what)) }
+    if is_right { Ok(()) } else { Err(format!("{}: closed with {reason:02x?}, expected {expected:02x?}", case.name)) }
 }
 
 async fn try_all(cases: Vec<Case>, connects_first: bool) {
     let broker = Broker::start().await;
-    let topic = broker.own("witness");
-    let mut witness = Raw::connect(broker.address(), &Connect::v311(&broker.own("witness"))).await;
+    let topic = broker.unique("witness");
+    let mut witness = Raw::connect(broker.address(), &Connect::v311(&broker.unique("witness"))).await;
     witness.subscribe(&topic, 1).await;
     let count = cases.len();
     let mut wrong = vec![];
     for case in cases {
         wrong.extend(try_case(&broker, &case, connects_first).await.err());
         witness.publish(&topic, b"served", 1).await;
-        assert_eq!(witness.receive().await.text(), "served", "after {}", case.what);
+        assert_eq!(witness.receive().await.text(), "served", "after {}", case.name);
     }
     let report = format!("{} of {count} reactions are wrong:\n{}", wrong.len(), wrong.join("\n"));
-    if broker.is_foreign() {
+    if broker.is_external() {
         println!("{report}");
         return;
     }
@@ -54,7 +54,7 @@ async fn try_all(cases: Vec<Case>, connects_first: bool) {
 }
 
 #[tokio::test]
-async fn a_connect_that_is_wrong_is_refused_and_others_are_served() {
+async fn invalid_connect_is_refused() {
     try_all(malformed::connect(), false).await;
 }
 
@@ -64,9 +64,9 @@ async fn wrong_packet_closes_only_its_connection() {
 }
 
 #[tokio::test]
-async fn nobody_receives_what_a_wrong_publish_holds() {
+async fn invalid_publish_is_not_delivered() {
     let broker = Broker::start().await;
-    if broker.is_foreign() {
+    if broker.is_external() {
         return;
     }
     let mut watcher = Raw::connect(broker.address(), &Connect::v5("watcher")).await;
@@ -86,7 +86,7 @@ async fn false_length_takes_no_memory() {
         liar.send(&[0x30, 0xff, 0xff, 0xff, 0x7f, 0, 1, b'a']).await; // announces 268,435,455 bytes
         liars.push(liar);
     }
-    if broker.is_foreign() {
+    if broker.is_external() {
         return; // other brokers choose their own limits
     }
     for liar in &mut liars {
@@ -95,11 +95,11 @@ async fn false_length_takes_no_memory() {
 }
 
 #[tokio::test]
-async fn more_in_flight_than_we_said_we_take_is_refused() {
+async fn exceeding_receive_maximum_disconnects() {
     let broker = Broker::start().await;
-    let (mut client, connack) = Raw::connect_with_answer(broker.address(), &Connect::v5(&broker.own("eager"))).await;
+    let (mut client, connack) = Raw::connect_with_ack(broker.address(), &Connect::v5(&broker.unique("eager"))).await;
     let maximum = connack.properties.number(0x21).unwrap_or(65_535);
-    if broker.is_foreign() || maximum == 65_535 {
+    if broker.is_external() || maximum == 65_535 {
         return; // packet ids cannot exceed this limit
     }
     for id in 1..=maximum as u16 + 1 {

@@ -16,7 +16,7 @@ use tests::read::Packet;
 
 /// A node with the limits for which the corpus was written.
 async fn node() -> Node {
-    let options = NodeOptions::alone("n1")
+    let options = NodeOptions::single("n1")
         .set("mqtt.max_packet_size", "70000")
         .set("mqtt.max_topic_len", "65000")
         .set("mqtt.max_subscription_len", "65000")
@@ -24,7 +24,7 @@ async fn node() -> Node {
     Node::start(options).await
 }
 
-const fn ours(version: mqtt::Version) -> Version {
+const fn test_version(version: mqtt::Version) -> Version {
     match version {
         mqtt::Version::V31 => Version::V31,
         mqtt::Version::V311 => Version::V311,
@@ -36,7 +36,7 @@ const fn ours(version: mqtt::Version) -> Version {
 async fn reason_of_close(mut client: Raw, bytes: &[u8]) -> Result<Option<u8>, String> {
     client.send(&[bytes, PINGREQ].concat()).await;
     let mut reason = None;
-    while let Some(packet) = client.next_or_end().await {
+    while let Some(packet) = client.next_packet().await {
         reason = match packet {
             Packet::Disconnect(code) => Some(code),
             Packet::Connack(connack) if connack.code != 0 => Some(connack.code),
@@ -48,7 +48,7 @@ async fn reason_of_close(mut client: Raw, bytes: &[u8]) -> Result<Option<u8>, St
 
 async fn assert_served(address: SocketAddr, after: &str) {
     let mut witness = Raw::connect(address, &Connect::v5("witness")).await;
-    assert!(witness.fence().await.is_empty(), "after {after}");
+    assert!(witness.ping().await.is_empty(), "after {after}");
 }
 
 fn assert_none_wrong(wrong: &[String], of: usize) {
@@ -56,12 +56,12 @@ fn assert_none_wrong(wrong: &[String], of: usize) {
 }
 
 #[tokio::test]
-async fn every_frame_that_the_decoder_refuses_closes_with_its_reason() {
+async fn invalid_frames_close_with_their_reason() {
     let node = node().await;
     let (mut wrong, mut count) = (vec![], 0);
     for (versions, clause, what, text, violation) in data::INVALID_V3.iter().chain(data::INVALID_V5) {
         for &version in *versions {
-            let connect = Connect::new(ours(version), "rude");
+            let connect = Connect::new(test_version(version), "rude");
             let client = Raw::connect(node.mqtt(), &connect).await;
             let reason = reason_of_close(client, &notation::bytes(text)).await;
             let expected = connect.version.has_properties().then(|| violation.reason() as u8);

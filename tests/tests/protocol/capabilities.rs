@@ -9,13 +9,13 @@ const QOS_NOT_SUPPORTED: u8 = 0x9b;
 const RETAIN_NOT_SUPPORTED: u8 = 0x9a;
 
 async fn node(key: &str, value: &str) -> Node {
-    Node::start(NodeOptions::alone("b1").set(key, value)).await
+    Node::start(NodeOptions::single("b1").set(key, value)).await
 }
 
 #[tokio::test]
 async fn server_without_qos_2_grants_less() {
     let node = node("mqtt.max_qos", "1").await;
-    let (mut client, connack) = Raw::connect_with_answer(node.mqtt(), &Connect::v5("c")).await;
+    let (mut client, connack) = Raw::connect_with_ack(node.mqtt(), &Connect::v5("c")).await;
     assert_eq!(connack.properties.number(0x24), Some(1), "Maximum QoS");
     assert_eq!(client.subscribe("t", 2).await, 1, "granted down");
     client.publish("t", b"x", 1).await;
@@ -33,9 +33,9 @@ async fn server_without_qos_2_grants_less() {
 }
 
 #[tokio::test]
-async fn a_server_without_retain_says_so_and_closes_who_uses_it() {
+async fn disabled_retain_is_announced_and_enforced() {
     let node = node("mqtt.retain_available", "false").await;
-    let (mut client, connack) = Raw::connect_with_answer(node.mqtt(), &Connect::v5("c")).await;
+    let (mut client, connack) = Raw::connect_with_ack(node.mqtt(), &Connect::v5("c")).await;
     assert_eq!(connack.properties.number(0x25), Some(0), "Retain Available");
     client.send(&PublishOut::new("t", b"x", 0, 0).retained().encode(Version::V5)).await;
     assert_eq!(client.expect_close().await, Some(RETAIN_NOT_SUPPORTED), "[MQTT-3.2.2-14]");
@@ -48,9 +48,9 @@ async fn a_server_without_retain_says_so_and_closes_who_uses_it() {
 }
 
 #[tokio::test]
-async fn a_server_without_wildcards_refuses_each_such_filter() {
+async fn disabled_wildcards_are_refused() {
     let node = node("mqtt.wildcard_subscription", "false").await;
-    let (mut client, connack) = Raw::connect_with_answer(node.mqtt(), &Connect::v5("c")).await;
+    let (mut client, connack) = Raw::connect_with_ack(node.mqtt(), &Connect::v5("c")).await;
     assert_eq!(connack.properties.number(0x28), Some(0), "Wildcard Subscription Available");
     let codes = [client.subscribe("a/#", 0).await, client.subscribe("+", 0).await, client.subscribe("a", 1).await];
     assert_eq!(codes, [0xa2, 0xa2, 1]);
@@ -64,7 +64,7 @@ async fn a_server_without_wildcards_refuses_each_such_filter() {
 #[tokio::test]
 async fn server_without_subscription_ids_refuses_them() {
     let node = node("mqtt.subscription_identifiers", "false").await;
-    let (mut client, connack) = Raw::connect_with_answer(node.mqtt(), &Connect::v5("c")).await;
+    let (mut client, connack) = Raw::connect_with_ack(node.mqtt(), &Connect::v5("c")).await;
     assert_eq!(connack.properties.number(0x29), Some(0), "Subscription Identifiers Available");
     client.send(&[0x82, 9, 0, 1, 2, 0x0b, 7, 0, 1, b'a', 0]).await;
     assert_eq!(client.expect().await, Packet::Suback(1, vec![0xa1]));
@@ -72,19 +72,19 @@ async fn server_without_subscription_ids_refuses_them() {
 }
 
 #[tokio::test]
-async fn response_information_goes_to_those_who_ask_for_it() {
+async fn response_information_is_sent_on_request() {
     let node = node("mqtt.response_information", "reply/").await;
     let asking = Connect::v5("asks").property(property_byte(0x19, 1));
-    let (_, connack) = Raw::connect_with_answer(node.mqtt(), &asking).await;
+    let (_, connack) = Raw::connect_with_ack(node.mqtt(), &asking).await;
     assert_eq!(connack.properties.text(0x1a), Some("reply/"));
-    let (_, connack) = Raw::connect_with_answer(node.mqtt(), &Connect::v5("does not")).await;
+    let (_, connack) = Raw::connect_with_ack(node.mqtt(), &Connect::v5("does not")).await;
     assert_eq!(connack.properties.get(0x1a), None);
 }
 
 #[tokio::test]
-async fn a_server_that_leaves_nothing_out_states_nothing() {
-    let node = Node::start(NodeOptions::alone("b1")).await;
-    let (_, connack) = Raw::connect_with_answer(node.mqtt(), &Connect::v5("c")).await;
+async fn default_capabilities_are_not_announced() {
+    let node = Node::start(NodeOptions::single("b1")).await;
+    let (_, connack) = Raw::connect_with_ack(node.mqtt(), &Connect::v5("c")).await;
     for id in [0x24, 0x25, 0x28, 0x29, 0x1a] {
         assert_eq!(connack.properties.get(id), None, "property {id:#x}");
     }

@@ -4,7 +4,7 @@
 use std::time::{Duration, Instant};
 
 use tests::broker::Broker;
-use tests::packet::{self, Connect, DISCONNECT, PINGREQ, PublishOut, Version, Will, property_byte, property_four};
+use tests::packet::{self, Connect, DISCONNECT, PINGREQ, PublishOut, Version, Will, property_byte, property_u32};
 use tests::raw::Raw;
 use tests::read::Packet;
 use tests::wait::soon;
@@ -15,8 +15,8 @@ const VERSIONS: [Version; 3] = [Version::V31, Version::V311, Version::V5];
 async fn every_version_is_accepted_without_a_session() {
     let broker = Broker::start().await;
     for version in VERSIONS {
-        let connect = Connect::new(version, &broker.own("first"));
-        let (mut client, connack) = Raw::connect_with_answer(broker.address(), &connect).await;
+        let connect = Connect::new(version, &broker.unique("first"));
+        let (mut client, connack) = Raw::connect_with_ack(broker.address(), &connect).await;
         assert!(!connack.session_present, "{version:?}");
         client.expect_silence().await;
     }
@@ -26,7 +26,7 @@ async fn every_version_is_accepted_without_a_session() {
 async fn user_name_and_password_are_ignored_without_an_authenticator() {
     let broker = Broker::start().await;
     for version in VERSIONS {
-        let mut connect = Connect::new(version, &broker.own("alice"));
+        let mut connect = Connect::new(version, &broker.unique("alice"));
         connect.username = Some("alice".into());
         connect.password = Some(vec![0xff, 0x00, 0xfe]); // binary data need not be UTF-8
         Raw::connect(broker.address(), &connect).await.disconnect().await;
@@ -34,13 +34,13 @@ async fn user_name_and_password_are_ignored_without_an_authenticator() {
 }
 
 #[tokio::test]
-async fn an_empty_client_id_is_assigned_one_in_5_and_told() {
+async fn v5_assigns_a_client_id() {
     let broker = Broker::start().await;
     let mut assigned = vec![];
     for clean in [true, false] {
         let mut connect = Connect::v5("");
         connect.clean = clean;
-        let (_, connack) = Raw::connect_with_answer(broker.address(), &connect).await;
+        let (_, connack) = Raw::connect_with_ack(broker.address(), &connect).await;
         let id = connack.properties.text(0x12).expect("Assigned Client Identifier");
         assert!(!id.is_empty());
         assigned.push(id.to_owned());
@@ -49,7 +49,7 @@ async fn an_empty_client_id_is_assigned_one_in_5_and_told() {
 }
 
 #[tokio::test]
-async fn an_empty_client_id_in_3_1_1_needs_a_clean_session() {
+async fn v311_empty_client_id_needs_clean_session() {
     let broker = Broker::start().await;
     Raw::connect(broker.address(), &Connect::v311("")).await.disconnect().await;
     let (mut refused, connack) = Raw::try_connect(broker.address(), &Connect::v311("").persistent()).await;
@@ -68,18 +68,18 @@ async fn an_unknown_protocol_level_is_refused_and_closed() {
         client.send(&bytes).await;
         let reason = client.expect_close().await;
         let is_stated = matches!(reason, Some(0x01 | 0x84));
-        assert!(is_stated || broker.is_foreign(), "level {level}: {reason:02x?}");
+        assert!(is_stated || broker.is_external(), "level {level}: {reason:02x?}");
     }
 }
 
 #[tokio::test]
-async fn a_first_packet_that_is_not_connect_closes_without_an_answer() {
+async fn first_packet_must_be_connect() {
     let broker = Broker::start().await;
     let publish = PublishOut::new("a", b"b", 0, 0).encode(Version::V311);
     for first in [PINGREQ, DISCONNECT, &publish] {
         let mut client = Raw::open(broker.address(), Version::V311).await;
         client.send(first).await;
-        assert_eq!(client.next_or_end().await, None, "{first:02x?}");
+        assert_eq!(client.next_packet().await, None, "{first:02x?}");
     }
 }
 
@@ -87,7 +87,7 @@ async fn a_first_packet_that_is_not_connect_closes_without_an_answer() {
 async fn a_second_connect_closes_the_connection() {
     let broker = Broker::start().await;
     for version in VERSIONS {
-        let connect = Connect::new(version, &broker.own("twice"));
+        let connect = Connect::new(version, &broker.unique("twice"));
         let mut client = Raw::connect(broker.address(), &connect).await;
         client.send(&connect.encode()).await;
         let reason = client.expect_close().await;
@@ -98,10 +98,10 @@ async fn a_second_connect_closes_the_connection() {
 #[tokio::test]
 async fn pipelined_packets_follow_connect() {
     let broker = Broker::start().await;
-    let topic = broker.own("early");
+    let topic = broker.unique("early");
     for version in VERSIONS {
         let mut client = Raw::open(broker.address(), version).await;
-        let mut bytes = Connect::new(version, &broker.own("early")).encode();
+        let mut bytes = Connect::new(version, &broker.unique("early")).encode();
         bytes.extend(packet::subscribe(version, 1, &[(&topic, 0)]));
         bytes.extend(PublishOut::new(&topic, b"now", 0, 0).encode(version));
         bytes.extend(PINGREQ);
@@ -115,12 +115,12 @@ async fn pipelined_packets_follow_connect() {
 }
 
 #[tokio::test]
-async fn a_packet_byte_by_byte_is_the_same_packet() {
+async fn packets_may_arrive_byte_by_byte() {
     let broker = Broker::start().await;
-    let topic = broker.own("slow");
+    let topic = broker.unique("slow");
     for version in VERSIONS {
         let mut client = Raw::open(broker.address(), version).await;
-        let mut bytes = Connect::new(version, &broker.own("slow")).encode();
+        let mut bytes = Connect::new(version, &broker.unique("slow")).encode();
         bytes.extend(packet::subscribe(version, 1, &[(&topic, 1)]));
         bytes.extend(PublishOut::new(&topic, b"drop by drop", 1, 7).encode(version));
         for byte in bytes {
@@ -137,10 +137,10 @@ async fn a_packet_byte_by_byte_is_the_same_packet() {
 }
 
 #[tokio::test]
-async fn a_taken_over_client_is_closed_and_in_5_told_why() {
+async fn takeover_disconnects_the_old_client() {
     let broker = Broker::start().await;
     for version in VERSIONS {
-        let connect = Connect::new(version, &broker.own("taken"));
+        let connect = Connect::new(version, &broker.unique("taken"));
         let mut first = Raw::connect(broker.address(), &connect).await;
         let mut second = Raw::connect(broker.address(), &connect).await;
         let reason = first.expect_close().await;
@@ -150,17 +150,17 @@ async fn a_taken_over_client_is_closed_and_in_5_told_why() {
 }
 
 #[tokio::test]
-async fn silence_of_one_and_a_half_keep_alives_closes() {
+async fn keep_alive_timeout_disconnects() {
     let broker = Broker::start().await;
     for version in VERSIONS {
-        let connect = Connect::new(version, &broker.own("silent")).keep_alive(1);
+        let connect = Connect::new(version, &broker.unique("silent")).keep_alive(1);
         let mut client = Raw::connect(broker.address(), &connect).await;
         let started = Instant::now();
         let reason = client.expect_close().await;
         let silence = started.elapsed();
         broker.assert_reason(reason, version.has_properties().then_some(0x8d), &format!("{version:?}"));
         assert!(silence >= Duration::from_millis(1400), "{version:?}: closed after {silence:?}");
-        let late = Duration::from_millis(if broker.is_foreign() { 8000 } else { 5000 });
+        let late = Duration::from_millis(if broker.is_external() { 8000 } else { 5000 });
         assert!(silence <= late, "{version:?}: closed after {silence:?}");
     }
 }
@@ -168,7 +168,7 @@ async fn silence_of_one_and_a_half_keep_alives_closes() {
 #[tokio::test]
 async fn any_packet_keeps_a_connection_alive() {
     let broker = Broker::start().await;
-    let mut client = Raw::connect(broker.address(), &Connect::v311(&broker.own("lively")).keep_alive(1)).await;
+    let mut client = Raw::connect(broker.address(), &Connect::v311(&broker.unique("lively")).keep_alive(1)).await;
     let started = Instant::now();
     let mut tick = tokio::time::interval(Duration::from_millis(500)); // this tests the clock itself
     while started.elapsed() < Duration::from_secs(3) {
@@ -182,11 +182,11 @@ async fn any_packet_keeps_a_connection_alive() {
 async fn a_will_is_sent_when_the_connection_breaks() {
     let broker = Broker::start().await;
     for version in VERSIONS {
-        let topic = broker.own("will");
-        let mut watcher = Raw::connect(broker.address(), &Connect::v5(&broker.own("watcher"))).await;
+        let topic = broker.unique("will");
+        let mut watcher = Raw::connect(broker.address(), &Connect::v5(&broker.unique("watcher"))).await;
         watcher.subscribe(&topic, 1).await;
-        let connect = Connect::new(version, &broker.own("mortal")).will(Will::new(&topic, "gone"));
-        Raw::connect(broker.address(), &connect).await.abandon();
+        let connect = Connect::new(version, &broker.unique("mortal")).will(Will::new(&topic, "gone"));
+        Raw::connect(broker.address(), &connect).await.abort();
         assert_eq!(watcher.receive().await.text(), "gone", "{version:?}");
     }
 }
@@ -194,11 +194,11 @@ async fn a_will_is_sent_when_the_connection_breaks() {
 #[tokio::test]
 async fn a_will_is_not_sent_after_a_disconnect() {
     let broker = Broker::start().await;
-    let topic = broker.own("will");
-    let mut watcher = Raw::connect(broker.address(), &Connect::v5(&broker.own("watcher"))).await;
+    let topic = broker.unique("will");
+    let mut watcher = Raw::connect(broker.address(), &Connect::v5(&broker.unique("watcher"))).await;
     watcher.subscribe(&topic, 1).await;
     for version in VERSIONS {
-        let connect = Connect::new(version, &broker.own("polite")).will(Will::new(&topic, "gone"));
+        let connect = Connect::new(version, &broker.unique("polite")).will(Will::new(&topic, "gone"));
         Raw::connect(broker.address(), &connect).await.disconnect().await;
     }
     watcher.expect_silence().await;
@@ -207,10 +207,10 @@ async fn a_will_is_not_sent_after_a_disconnect() {
 #[tokio::test]
 async fn a_will_is_sent_after_disconnect_with_will_message() {
     let broker = Broker::start().await;
-    let topic = broker.own("will");
-    let mut watcher = Raw::connect(broker.address(), &Connect::v5(&broker.own("watcher"))).await;
+    let topic = broker.unique("will");
+    let mut watcher = Raw::connect(broker.address(), &Connect::v5(&broker.unique("watcher"))).await;
     watcher.subscribe(&topic, 1).await;
-    let connect = Connect::v5(&broker.own("dramatic")).will(Will::new(&topic, "wanted"));
+    let connect = Connect::v5(&broker.unique("dramatic")).will(Will::new(&topic, "wanted"));
     let mut client = Raw::connect(broker.address(), &connect).await;
     client.send(&[0xe0, 1, 0x04]).await;
     assert_eq!(watcher.receive().await.text(), "wanted");
@@ -219,10 +219,10 @@ async fn a_will_is_sent_after_disconnect_with_will_message() {
 #[tokio::test]
 async fn a_will_is_sent_after_a_protocol_error() {
     let broker = Broker::start().await;
-    let topic = broker.own("will");
-    let mut watcher = Raw::connect(broker.address(), &Connect::v5(&broker.own("watcher"))).await;
+    let topic = broker.unique("will");
+    let mut watcher = Raw::connect(broker.address(), &Connect::v5(&broker.unique("watcher"))).await;
     watcher.subscribe(&topic, 1).await;
-    let connect = Connect::v5(&broker.own("rude")).will(Will::new(&topic, "thrown out"));
+    let connect = Connect::v5(&broker.unique("rude")).will(Will::new(&topic, "thrown out"));
     let mut client = Raw::connect(broker.address(), &connect).await;
     client.send(&packet::frame(0x36, &packet::string("a"))).await; // QoS 3
     client.expect_close().await;
@@ -230,15 +230,15 @@ async fn a_will_is_sent_after_a_protocol_error() {
 }
 
 #[tokio::test]
-async fn a_retained_will_is_there_for_those_who_come_later() {
+async fn retained_will_reaches_late_subscribers() {
     let broker = Broker::start().await;
-    let topic = broker.own("status");
-    let mut watcher = Raw::connect(broker.address(), &Connect::v5(&broker.own("watcher"))).await;
+    let topic = broker.unique("status");
+    let mut watcher = Raw::connect(broker.address(), &Connect::v5(&broker.unique("watcher"))).await;
     watcher.subscribe(&topic, 1).await;
     let will = Will { retain: true, ..Will::new(&topic, "offline") };
-    Raw::connect(broker.address(), &Connect::v311(&broker.own("device")).will(will)).await.abandon();
+    Raw::connect(broker.address(), &Connect::v311(&broker.unique("device")).will(will)).await.abort();
     assert_eq!(watcher.receive().await.text(), "offline");
-    let mut late = Raw::connect(broker.address(), &Connect::v311(&broker.own("late"))).await;
+    let mut late = Raw::connect(broker.address(), &Connect::v311(&broker.unique("late"))).await;
     late.subscribe(&topic, 1).await;
     let retained = late.receive().await;
     assert!(retained.retain);
@@ -246,54 +246,54 @@ async fn a_retained_will_is_there_for_those_who_come_later() {
 }
 
 #[tokio::test]
-async fn a_will_waits_for_its_delay_and_a_return_cancels_it() {
+async fn reconnect_cancels_a_delayed_will() {
     let broker = Broker::start().await;
-    let topic = broker.own("will");
-    let mut watcher = Raw::connect(broker.address(), &Connect::v5(&broker.own("watcher"))).await;
+    let topic = broker.unique("will");
+    let mut watcher = Raw::connect(broker.address(), &Connect::v5(&broker.unique("watcher"))).await;
     watcher.subscribe(&topic, 1).await;
     let mut will = Will::new(&topic, "late");
-    will.properties = property_four(0x18, 2);
-    let connect = Connect::v5(&broker.own("delayed")).persistent().will(will);
-    Raw::connect(broker.address(), &connect).await.abandon();
+    will.properties = property_u32(0x18, 2);
+    let connect = Connect::v5(&broker.unique("delayed")).persistent().will(will);
+    Raw::connect(broker.address(), &connect).await.abort();
     let broke = Instant::now();
-    let (back, connack) = Raw::connect_with_answer(broker.address(), &connect).await;
+    let (back, connack) = Raw::connect_with_ack(broker.address(), &connect).await;
     assert!(connack.session_present);
     watcher.expect_silence().await;
-    back.abandon();
+    back.abort();
     assert_eq!(watcher.receive().await.text(), "late");
     assert!(broke.elapsed() >= Duration::from_millis(1900), "after {:?}", broke.elapsed());
     watcher.expect_silence().await;
 }
 
 #[tokio::test]
-async fn the_end_of_a_session_sends_a_delayed_will_at_once() {
+async fn session_end_sends_a_delayed_will() {
     let broker = Broker::start().await;
-    if broker.is_foreign() {
+    if broker.is_external() {
         return; // mosquitto 2.0.11 waits for the delay, against [MQTT-3.1.3-9]
     }
-    let topic = broker.own("will");
-    let mut watcher = Raw::connect(broker.address(), &Connect::v5(&broker.own("watcher"))).await;
+    let topic = broker.unique("will");
+    let mut watcher = Raw::connect(broker.address(), &Connect::v5(&broker.unique("watcher"))).await;
     watcher.subscribe(&topic, 1).await;
     let mut will = Will::new(&topic, "ended");
-    will.properties = property_four(0x18, 600);
-    let connect = Connect::v5(&broker.own("short")).will(will); // expiry 0: the session ends with the connection
-    Raw::connect(broker.address(), &connect).await.abandon();
+    will.properties = property_u32(0x18, 600);
+    let connect = Connect::v5(&broker.unique("short")).will(will); // expiry 0: the session ends with the connection
+    Raw::connect(broker.address(), &connect).await.abort();
     assert_eq!(watcher.receive().await.text(), "ended");
 }
 
 #[tokio::test]
-async fn a_disconnect_may_not_give_an_expiry_to_a_session_without_one() {
+async fn disconnect_cannot_raise_zero_expiry() {
     let broker = Broker::start().await;
-    let mut client = Raw::connect(broker.address(), &Connect::v5(&broker.own("more"))).await;
-    let properties = packet::with_length(&property_four(0x11, 60));
+    let mut client = Raw::connect(broker.address(), &Connect::v5(&broker.unique("more"))).await;
+    let properties = packet::with_length(&property_u32(0x11, 60));
     client.send(&packet::frame(0xe0, &[&[0][..], &properties].concat())).await;
     assert_eq!(client.expect_close().await, Some(0x82));
 }
 
 #[tokio::test]
-async fn an_authentication_method_is_refused_as_bad() {
+async fn unknown_authentication_method_is_refused() {
     let broker = Broker::start().await;
-    let connect = Connect::v5(&broker.own("method")).property(packet::property_text(0x15, "GUESS"));
+    let connect = Connect::v5(&broker.unique("method")).property(packet::property_text(0x15, "GUESS"));
     let (mut client, connack) = Raw::try_connect(broker.address(), &connect).await;
     assert_eq!(connack.code, 0x8c);
     client.expect_close().await;
@@ -302,14 +302,14 @@ async fn an_authentication_method_is_refused_as_bad() {
 #[tokio::test]
 async fn request_response_information_is_accepted() {
     let broker = Broker::start().await;
-    let connect = Connect::v5(&broker.own("info")).property(property_byte(0x19, 1)).property(property_byte(0x17, 0));
+    let connect = Connect::v5(&broker.unique("info")).property(property_byte(0x19, 1)).property(property_byte(0x17, 0));
     Raw::connect(broker.address(), &connect).await.disconnect().await;
 }
 
 #[tokio::test]
 async fn sigterm_disconnects_clients_with_reason() {
     let mut broker = Broker::start().await;
-    if broker.is_foreign() {
+    if broker.is_external() {
         return; // we cannot stop another broker
     }
     let mut five = Raw::connect(broker.address(), &Connect::v5("five")).await;
@@ -321,27 +321,27 @@ async fn sigterm_disconnects_clients_with_reason() {
 }
 
 #[tokio::test]
-async fn a_connection_that_says_nothing_holds_nobody_up() {
+async fn silent_connections_block_nobody() {
     let broker = Broker::start().await;
     let mut silent = vec![];
     for _ in 0..200 {
         silent.push(Raw::open(broker.address(), Version::V311).await);
     }
-    let connect = Connect::v311(&broker.own("served"));
+    let connect = Connect::v311(&broker.unique("served"));
     soon("another client is served", Raw::connect(broker.address(), &connect)).await.expect_silence().await;
 }
 
 #[tokio::test]
 async fn oversized_connect_is_refused_by_header() {
     let broker = Broker::start().await;
-    if broker.is_foreign() {
+    if broker.is_external() {
         return; // other brokers have no `mqtt.max_connect_size`
     }
     for length in [262_145, 900_000, 268_435_455] {
         let mut stranger = Raw::open(broker.address(), Version::V5).await;
-        stranger.send(&[&[0x10], packet::variable(length).as_slice()].concat()).await;
+        stranger.send(&[&[0x10], packet::varint(length).as_slice()].concat()).await;
         assert_eq!(stranger.expect_close().await, None, "a CONNECT of {length} bytes");
     }
-    let client = Connect::v5(&broker.own("large")).will(Will::new("w", &"x".repeat(65_000)));
+    let client = Connect::v5(&broker.unique("large")).will(Will::new("w", &"x".repeat(65_000)));
     Raw::connect(broker.address(), &client).await.disconnect().await;
 }

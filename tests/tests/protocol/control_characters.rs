@@ -6,12 +6,12 @@ use tests::node::{Node, NodeOptions};
 use tests::packet::{Connect, PublishOut, Will, property_text, user_property};
 use tests::raw::Raw;
 use tests::read::Value;
-use tests::wait::{SOON, eventually};
+use tests::wait::{MAX_WAIT, eventually};
 
 const TOPICS: [&str; 6] = ["h/\t", "h/a long name\n", "h/\u{7f}", "h/\u{85}", "h/\u{fdd0}", "h/\u{1ffff}"];
 
 async fn wait_for_metric(node: &Node, name: &str, expected: u64) {
-    eventually(SOON, name, async || match metric(node, name).await {
+    eventually(MAX_WAIT, name, async || match metric(node, name).await {
         count if count == expected => Ok(()),
         count => Err(count.to_string()),
     })
@@ -28,10 +28,10 @@ async fn libmosquitto_gets_the_other_messages_on_any_node() {
     for topic in TOPICS {
         device.publish(topic, b"withheld", 1).await;
     }
-    Raw::connect(near.mqtt(), &Connect::v5("dies").will(Will::new(TOPICS[1], "will"))).await.abandon();
+    Raw::connect(near.mqtt(), &Connect::v5("dies").will(Will::new(TOPICS[1], "will"))).await.abort();
     wait_for_metric(far, "delivery.dropped.control_character", 8).await;
     for properties in [property_text(3, "a\tb"), property_text(8, "a\u{ffff}"), user_property("trace", "1\n2")] {
-        device.exchange(PublishOut { properties, ..PublishOut::new("h/1", b"payload", 1, 1) }).await;
+        device.publish_packet(PublishOut { properties, ..PublishOut::new("h/1", b"payload", 1, 1) }).await;
         assert_eq!(logger.message().await, "payload");
     }
     device.publish("h/küche/水", b"last", 1).await;
@@ -42,18 +42,18 @@ async fn libmosquitto_gets_the_other_messages_on_any_node() {
 
 #[tokio::test]
 async fn only_the_offending_properties_are_omitted() {
-    let node = Node::start(NodeOptions::alone("n1")).await;
+    let node = Node::start(NodeOptions::single("n1")).await;
     let mut client = Raw::connect(node.mqtt(), &Connect::v5("client")).await;
     client.subscribe("t", 0).await;
     let properties = [user_property("a", "1"), user_property("b\r", "2"), user_property("c", "3")].concat();
-    client.exchange(PublishOut { properties, ..PublishOut::new("t", b"x", 0, 0) }).await;
+    client.publish_packet(PublishOut { properties, ..PublishOut::new("t", b"x", 0, 0) }).await;
     let pair = |name: &str, value: &str| (38, Value::Pair(name.into(), value.into()));
     assert_eq!(client.receive().await.properties.0, [pair("a", "1"), pair("c", "3")]);
 }
 
 #[tokio::test]
 async fn stored_messages_are_withheld_and_leave_the_queue() {
-    let mut node = Node::start(NodeOptions::alone("n1").set("persistence.backend", "disk")).await;
+    let mut node = Node::start(NodeOptions::single("n1").set("persistence.backend", "disk")).await;
     let connect = Connect::v311("logger").persistent();
     let mut logger = Raw::connect(node.mqtt(), &connect).await;
     logger.subscribe("h/#", 2).await;
@@ -73,9 +73,9 @@ async fn stored_messages_are_withheld_and_leave_the_queue() {
 }
 
 #[tokio::test]
-async fn clients_that_use_them_or_a_key_get_everything() {
+async fn filter_or_setting_allows_control_characters() {
     for (forwards, filter) in [("false", TOPICS[0]), ("true", "h/#")] {
-        let node = Node::start(NodeOptions::alone("n1").set("mqtt.forward_control_characters", forwards)).await;
+        let node = Node::start(NodeOptions::single("n1").set("mqtt.forward_control_characters", forwards)).await;
         let connect = Connect::v5("panel").persistent();
         let mut device = Raw::connect(node.mqtt(), &Connect::v5("device")).await;
         device.publish_retained(TOPICS[0], b"retained", 1).await;

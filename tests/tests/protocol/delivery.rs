@@ -2,25 +2,25 @@
 //! tests against another broker.
 
 use tests::broker::Broker;
-use tests::packet::{self, Connect, PublishOut, Version, property_four, property_text, user_property};
+use tests::packet::{self, Connect, PublishOut, Version, property_text, property_u32, user_property};
 use tests::raw::Raw;
 use tests::read::{Packet, Value};
 
 const VERSIONS: [Version; 3] = [Version::V31, Version::V311, Version::V5];
 
 async fn pair(broker: &Broker, version: Version) -> (Raw, Raw) {
-    let subscriber = Raw::connect(broker.address(), &Connect::new(version, &broker.own("subscriber"))).await;
-    let publisher = Raw::connect(broker.address(), &Connect::new(version, &broker.own("publisher"))).await;
+    let subscriber = Raw::connect(broker.address(), &Connect::new(version, &broker.unique("subscriber"))).await;
+    let publisher = Raw::connect(broker.address(), &Connect::new(version, &broker.unique("publisher"))).await;
     (subscriber, publisher)
 }
 
 #[tokio::test]
-async fn the_delivered_qos_is_the_lower_of_published_and_granted() {
+async fn delivery_uses_the_lower_qos() {
     let broker = Broker::start().await;
     for version in VERSIONS {
         let (mut subscriber, mut publisher) = pair(&broker, version).await;
         for granted in 0..=2 {
-            let topic = broker.own(&format!("granted{granted}"));
+            let topic = broker.unique(&format!("granted{granted}"));
             assert_eq!(subscriber.subscribe(&topic, granted).await, granted);
             for published in 0..=2 {
                 publisher.publish(&topic, b"x", published).await;
@@ -37,7 +37,7 @@ async fn messages_of_a_publisher_keep_their_order() {
     let broker = Broker::start().await;
     for qos in 0..=2 {
         let (mut subscriber, mut publisher) = pair(&broker, Version::V311).await;
-        let topic = broker.own(&format!("order{qos}"));
+        let topic = broker.unique(&format!("order{qos}"));
         subscriber.subscribe(&topic, qos).await;
         for number in 0..300_u16 {
             publisher
@@ -80,7 +80,7 @@ async fn drain_answers(publisher: &mut Raw, qos: u8, count: u16) {
 #[tokio::test]
 async fn wildcards_match_as_the_specification_says() {
     let broker = Broker::start().await;
-    let root = broker.own("w");
+    let root = broker.unique("w");
     let cases: [(&str, &[&str], &[&str]); 5] = [
         ("/a/+", &["/a/b", "/a/"], &["/a", "/a/b/c"]),
         ("/a/#", &["/a", "/a/b", "/a/b/c", "/a/"], &["/b", "/ab"]),
@@ -108,7 +108,7 @@ async fn wildcards_match_as_the_specification_says() {
 #[tokio::test]
 async fn a_leading_wildcard_does_not_match_a_dollar_topic() {
     let broker = Broker::start().await;
-    if broker.is_foreign() {
+    if broker.is_external() {
         return; // brokers differ in what clients may publish below `$`
     }
     let (mut subscriber, mut publisher) = pair(&broker, Version::V311).await;
@@ -123,7 +123,7 @@ async fn nothing_comes_after_unsuback() {
     let broker = Broker::start().await;
     for version in VERSIONS {
         let (mut subscriber, mut publisher) = pair(&broker, version).await;
-        let topic = broker.own("left");
+        let topic = broker.unique("left");
         subscriber.subscribe(&topic, 1).await;
         publisher.publish(&topic, b"before", 1).await;
         assert_eq!(subscriber.receive().await.text(), "before");
@@ -135,11 +135,11 @@ async fn nothing_comes_after_unsuback() {
 }
 
 #[tokio::test]
-async fn unsubscribing_from_what_was_never_subscribed_is_answered() {
+async fn unknown_filter_gets_unsuback() {
     let broker = Broker::start().await;
     for version in VERSIONS {
         let (mut client, _) = pair(&broker, version).await;
-        let codes = client.unsubscribe(&broker.own("never")).await;
+        let codes = client.unsubscribe(&broker.unique("never")).await;
         assert_eq!(codes, if version.has_properties() { vec![0x11] } else { vec![] }, "{version:?}");
     }
 }
@@ -158,7 +158,7 @@ async fn a_repeated_subscription_replaces_the_first() {
     let broker = Broker::start().await;
     for version in VERSIONS {
         let (mut subscriber, mut publisher) = pair(&broker, version).await;
-        let topic = broker.own("twice");
+        let topic = broker.unique("twice");
         subscriber.subscribe(&topic, 2).await;
         subscriber.subscribe(&topic, 0).await;
         publisher.publish(&topic, b"x", 1).await;
@@ -175,10 +175,10 @@ async fn new_subscription_gets_retained_flag() {
     let broker = Broker::start().await;
     for version in VERSIONS {
         let (mut subscriber, mut publisher) = pair(&broker, version).await;
-        let topic = broker.own(&format!("kept{version:?}"));
+        let topic = broker.unique(&format!("kept{version:?}"));
         publisher.publish_retained(&topic, b"first", 1).await;
         publisher.publish_retained(&topic, b"second", 0).await;
-        publisher.fence().await;
+        publisher.ping().await;
         subscriber.subscribe(&topic, 2).await;
         let retained = subscriber.receive().await;
         assert_eq!((retained.text(), retained.retain, retained.qos), ("second", true, 0), "{version:?}");
@@ -193,24 +193,24 @@ async fn empty_retained_payload_deletes_and_is_delivered() {
     let broker = Broker::start().await;
     for version in VERSIONS {
         let (mut subscriber, mut publisher) = pair(&broker, version).await;
-        let topic = broker.own(&format!("deleted{version:?}"));
+        let topic = broker.unique(&format!("deleted{version:?}"));
         publisher.publish_retained(&topic, b"x", 1).await;
         subscriber.subscribe(&topic, 1).await;
         assert_eq!(subscriber.receive().await.text(), "x");
         publisher.publish_retained(&topic, b"", 1).await;
         let deletion = subscriber.receive().await;
         assert_eq!((deletion.text(), deletion.retain), ("", false), "{version:?}");
-        let mut late = Raw::connect(broker.address(), &Connect::new(version, &broker.own("late"))).await;
+        let mut late = Raw::connect(broker.address(), &Connect::new(version, &broker.unique("late"))).await;
         late.subscribe(&topic, 1).await;
         late.expect_silence().await;
     }
 }
 
 #[tokio::test]
-async fn retained_messages_come_again_as_the_retain_handling_says() {
+async fn retain_handling_controls_replay() {
     let broker = Broker::start().await;
     let (mut subscriber, mut publisher) = pair(&broker, Version::V5).await;
-    let topic = broker.own("handled");
+    let topic = broker.unique("handled");
     publisher.publish_retained(&topic, b"x", 1).await;
     subscriber.subscribe(&topic, 0x21).await; // retain handling 2: never
     subscriber.expect_silence().await;
@@ -227,17 +227,17 @@ async fn retained_messages_come_again_as_the_retain_handling_says() {
 async fn retain_as_published_keeps_the_flag() {
     let broker = Broker::start().await;
     let (mut subscriber, mut publisher) = pair(&broker, Version::V5).await;
-    let topic = broker.own("rap");
+    let topic = broker.unique("rap");
     subscriber.subscribe(&topic, 0x09).await;
     publisher.publish_retained(&topic, b"x", 1).await;
     assert!(subscriber.receive().await.retain);
 }
 
 #[tokio::test]
-async fn no_local_keeps_a_clients_own_messages_from_it() {
+async fn no_local_suppresses_own_messages() {
     let broker = Broker::start().await;
     let (mut client, mut other) = pair(&broker, Version::V5).await;
-    let topic = broker.own("echo");
+    let topic = broker.unique("echo");
     client.subscribe(&topic, 0x05).await;
     client.publish(&topic, b"own", 1).await;
     client.expect_silence().await;
@@ -249,7 +249,7 @@ async fn no_local_keeps_a_clients_own_messages_from_it() {
 async fn properties_reach_the_subscriber_unaltered_and_in_order() {
     let broker = Broker::start().await;
     let (mut subscriber, mut publisher) = pair(&broker, Version::V5).await;
-    let topic = broker.own("props");
+    let topic = broker.unique("props");
     subscriber.subscribe(&topic, 1).await;
     let mut publish = PublishOut::new(&topic, b"x", 1, 9);
     publish.properties = [
@@ -261,7 +261,7 @@ async fn properties_reach_the_subscriber_unaltered_and_in_order() {
         user_property("b", "1"),
     ]
     .concat();
-    publisher.exchange(publish).await;
+    publisher.publish_packet(publish).await;
     let received = subscriber.receive().await;
     assert_eq!(received.properties.text(0x03), Some("text/plain"));
     assert_eq!(received.properties.text(0x08), Some("answer/here"));
@@ -275,17 +275,17 @@ async fn properties_reach_the_subscriber_unaltered_and_in_order() {
 #[tokio::test]
 async fn expired_message_is_not_delivered() {
     let broker = Broker::start().await;
-    let topic = broker.own("expiring");
-    let connect = Connect::v5(&broker.own("sleeper")).persistent();
+    let topic = broker.unique("expiring");
+    let connect = Connect::v5(&broker.unique("sleeper")).persistent();
     let mut sleeper = Raw::connect(broker.address(), &connect).await;
     sleeper.subscribe(&topic, 1).await;
     sleeper.disconnect().await;
-    let mut publisher = Raw::connect(broker.address(), &Connect::v5(&broker.own("publisher"))).await;
+    let mut publisher = Raw::connect(broker.address(), &Connect::v5(&broker.unique("publisher"))).await;
     for (payload, expiry) in [(&b"short"[..], 1), (b"long", 100)] {
         let id = publisher.new_id();
         let mut publish = PublishOut::new(&topic, payload, 1, id);
-        publish.properties = property_four(0x02, expiry);
-        publisher.exchange(publish).await;
+        publish.properties = property_u32(0x02, expiry);
+        publisher.publish_packet(publish).await;
     }
     tokio::time::sleep(std::time::Duration::from_millis(2100)).await; // this tests the clock itself
     let mut sleeper = Raw::connect(broker.address(), &connect).await;
@@ -301,7 +301,7 @@ async fn a_large_payload_arrives_whole() {
     let broker = Broker::start().await;
     for qos in 0..=2 {
         let (mut subscriber, mut publisher) = pair(&broker, Version::V5).await;
-        let topic = broker.own(&format!("large{qos}"));
+        let topic = broker.unique(&format!("large{qos}"));
         subscriber.subscribe(&topic, qos).await;
         let payload: Vec<u8> = (0..700_000_u32).map(|at| (at * 7 + at / 251) as u8).collect();
         publisher.publish(&topic, &payload, qos).await;
@@ -312,8 +312,8 @@ async fn a_large_payload_arrives_whole() {
 #[tokio::test]
 async fn oversized_message_is_dropped_for_one_client() {
     let broker = Broker::start().await;
-    let topic = broker.own("sized");
-    let connect = Connect::v5(&broker.own("small")).property(property_four(0x27, 200));
+    let topic = broker.unique("sized");
+    let connect = Connect::v5(&broker.unique("small")).property(property_u32(0x27, 200));
     let mut small = Raw::connect(broker.address(), &connect).await;
     small.subscribe(&topic, 1).await;
     let (mut large, mut publisher) = pair(&broker, Version::V5).await;
@@ -326,10 +326,10 @@ async fn oversized_message_is_dropped_for_one_client() {
 }
 
 #[tokio::test]
-async fn a_thousand_packets_in_one_write_are_a_thousand_packets() {
+async fn burst_in_one_write_is_delivered() {
     let broker = Broker::start().await;
     let (mut subscriber, mut publisher) = pair(&broker, Version::V311).await;
-    let topic = broker.own("burst");
+    let topic = broker.unique("burst");
     subscriber.subscribe(&topic, 0).await;
     let burst: Vec<u8> = (0..1000_u16)
         .flat_map(|number| PublishOut::new(&topic, &number.to_be_bytes(), 0, 0).encode(Version::V311))
@@ -341,15 +341,15 @@ async fn a_thousand_packets_in_one_write_are_a_thousand_packets() {
 }
 
 #[tokio::test]
-async fn a_topic_alias_stands_for_its_topic_and_does_not_leak() {
+async fn topic_alias_is_resolved_not_forwarded() {
     let broker = Broker::start().await;
     let (mut subscriber, mut publisher) = pair(&broker, Version::V5).await;
-    let topic = broker.own("aliased");
+    let topic = broker.unique("aliased");
     subscriber.subscribe(&topic, 1).await;
     for (name, id) in [(topic.as_str(), 1), ("", 2)] {
         let mut publish = PublishOut::new(name, b"x", 1, id);
-        publish.properties = packet::property_two(0x23, 1);
-        publisher.exchange(publish).await;
+        publish.properties = packet::property_u16(0x23, 1);
+        publisher.publish_packet(publish).await;
         let received = subscriber.receive().await;
         assert_eq!(received.topic, topic);
         assert_eq!(received.properties.get(0x23), None);
@@ -357,10 +357,10 @@ async fn a_topic_alias_stands_for_its_topic_and_does_not_leak() {
 }
 
 #[tokio::test]
-async fn subscription_identifiers_come_with_what_they_matched() {
+async fn delivery_has_subscription_identifier() {
     let broker = Broker::start().await;
     let (mut subscriber, mut publisher) = pair(&broker, Version::V5).await;
-    let topic = broker.own("identified");
+    let topic = broker.unique("identified");
     let mut body = 5_u16.to_be_bytes().to_vec();
     body.extend(packet::with_length(&[0x0b, 0x81, 0x01])); // 129
     body.extend(packet::string(&topic));

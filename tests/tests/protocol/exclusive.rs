@@ -1,14 +1,14 @@
 //! Exclusive subscriptions, `$exclusive/filter`: one subscriber at a time, on one node and in a cluster.
 
-use tests::cluster::{Cluster, MEMBERSHIP, metric};
+use tests::cluster::{CONVERGE_TIMEOUT, Cluster, metric};
 use tests::node::{Node, NodeOptions};
 use tests::packet::{Connect, Version, subscribe, unsubscribe};
 use tests::raw::Raw;
 use tests::read::Packet;
-use tests::users::Files;
-use tests::wait::{SOON, eventually};
+use tests::users::AuthFiles;
+use tests::wait::{MAX_WAIT, eventually};
 
-fn on(options: NodeOptions) -> NodeOptions {
+fn with_exclusive(options: NodeOptions) -> NodeOptions {
     options.set("mqtt.exclusive_subscription", "true")
 }
 
@@ -16,7 +16,7 @@ async fn client(node: &Node, id: &str) -> Raw {
     Raw::connect(node.mqtt(), &Connect::v5(id)).await
 }
 
-async fn wait_to_get(client: &mut Raw, filter: &str, deadline: std::time::Duration) {
+async fn wait_until_granted(client: &mut Raw, filter: &str, deadline: std::time::Duration) {
     eventually(deadline, &format!("{filter} is free"), async || match client.subscribe(filter, 1).await {
         1 => Ok(()),
         code => Err(format!("0x{code:02x}")),
@@ -25,8 +25,8 @@ async fn wait_to_get(client: &mut Raw, filter: &str, deadline: std::time::Durati
 }
 
 #[tokio::test]
-async fn where_it_is_off_every_exclusive_subscription_is_refused() {
-    let node = Node::start(NodeOptions::alone("n1")).await;
+async fn exclusive_is_refused_when_disabled() {
+    let node = Node::start(NodeOptions::single("n1")).await;
     assert_eq!(client(&node, "new").await.subscribe("$exclusive/t", 1).await, 0x8F);
     let mut old = Raw::connect(node.mqtt(), &Connect::v311("old")).await;
     assert_eq!(old.subscribe("$exclusive/t", 1).await, 0x80);
@@ -34,7 +34,7 @@ async fn where_it_is_off_every_exclusive_subscription_is_refused() {
 
 #[tokio::test]
 async fn one_client_has_the_exclusive_topic() {
-    let node = Node::start(on(NodeOptions::alone("n1"))).await;
+    let node = Node::start(with_exclusive(NodeOptions::single("n1"))).await;
     let mut publisher = client(&node, "publisher").await;
     publisher.publish_retained("t/1", b"kept", 1).await;
     let mut ann = client(&node, "ann").await;
@@ -58,7 +58,7 @@ async fn one_client_has_the_exclusive_topic() {
 
 #[tokio::test]
 async fn exclusive_topic_is_free_after_unsubscribe() {
-    let node = Node::start(on(NodeOptions::alone("n1"))).await;
+    let node = Node::start(with_exclusive(NodeOptions::single("n1"))).await;
     let (mut ann, mut bob) = (client(&node, "ann").await, client(&node, "bob").await);
     assert_eq!(ann.subscribe("$exclusive/t", 1).await, 1);
     assert_eq!(bob.unsubscribe("$exclusive/t").await, [0x11], "what one does not have one does not free");
@@ -66,23 +66,23 @@ async fn exclusive_topic_is_free_after_unsubscribe() {
     assert_eq!(ann.unsubscribe("$exclusive/t").await, [0]);
     assert_eq!(bob.subscribe("$exclusive/t", 1).await, 1);
     bob.disconnect().await; // its session ends with its connection
-    wait_to_get(&mut ann, "$exclusive/t", SOON).await;
+    wait_until_granted(&mut ann, "$exclusive/t", MAX_WAIT).await;
     ann.disconnect().await;
 
     let mut away = Raw::connect(node.mqtt(), &Connect::v5("away").persistent()).await;
-    wait_to_get(&mut away, "$exclusive/t", SOON).await;
+    wait_until_granted(&mut away, "$exclusive/t", MAX_WAIT).await;
     away.disconnect().await;
     let mut cid = client(&node, "cid").await;
     assert_eq!(cid.subscribe("$exclusive/t", 1).await, 0x97, "a session that waits keeps it");
     cid.publish("t", b"meanwhile", 1).await;
-    let (mut away, connack) = Raw::connect_with_answer(node.mqtt(), &Connect::v5("away").persistent()).await;
+    let (mut away, connack) = Raw::connect_with_ack(node.mqtt(), &Connect::v5("away").persistent()).await;
     assert!(connack.session_present);
     assert_eq!(away.receive().await.text(), "meanwhile");
 }
 
 #[tokio::test]
 async fn several_exclusive_filters_are_answered_in_order() {
-    let node = Node::start(on(NodeOptions::alone("n1"))).await;
+    let node = Node::start(with_exclusive(NodeOptions::single("n1"))).await;
     let (mut ann, mut bob) = (client(&node, "ann").await, client(&node, "bob").await);
     assert_eq!(bob.subscribe("$exclusive/b", 0).await, 0);
     let filters = [("$exclusive/a", 1), ("plain", 0), ("$exclusive/b", 1), ("$exclusive/a", 2), ("$exclusive/", 0)];
@@ -102,8 +102,8 @@ async fn several_exclusive_filters_are_answered_in_order() {
 
 #[tokio::test]
 async fn denied_exclusive_subscription_blocks_nobody() {
-    let files = Files::new(&["ann", "bob"], "allow user ann subscribe t\n");
-    let node = Node::start(on(files.node())).await;
+    let files = AuthFiles::new(&["ann", "bob"], "allow user ann subscribe t\n");
+    let node = Node::start(with_exclusive(files.node())).await;
     let mut bob = Raw::connect(node.mqtt(), &Connect::v5("bob").login("bob", "bob")).await;
     assert_eq!(bob.subscribe("$exclusive/t", 1).await, 0x87);
     let mut ann = Raw::connect(node.mqtt(), &Connect::v5("ann").login("ann", "ann")).await;
@@ -112,10 +112,10 @@ async fn denied_exclusive_subscription_blocks_nobody() {
 
 #[tokio::test]
 async fn exclusive_topic_has_one_client_per_cluster() {
-    let mut cluster = Cluster::start_with(3, on).await;
+    let mut cluster = Cluster::start_with(3, with_exclusive).await;
     let mut clients = Vec::new();
     for (number, node) in cluster.nodes.iter().enumerate() {
-        clients.push(client(node, &format!("c{number}")).await.patient(MEMBERSHIP));
+        clients.push(client(node, &format!("c{number}")).await.timeout(CONVERGE_TIMEOUT));
     }
     let filters: Vec<String> = (0..9).map(|number| format!("$exclusive/t/{number}")).collect();
     for filter in &filters {
@@ -137,9 +137,9 @@ async fn exclusive_topic_has_one_client_per_cluster() {
     assert_eq!(clients[2].subscribe(&filters[3], 1).await, 0x97);
     // The subscriptions of c2 end with its node.
     cluster.nodes[2].kill9();
-    let mut last = client(&cluster.nodes[0], "last").await.patient(MEMBERSHIP);
+    let mut last = client(&cluster.nodes[0], "last").await.timeout(CONVERGE_TIMEOUT);
     for filter in &filters[..3] {
-        wait_to_get(&mut last, filter, MEMBERSHIP).await;
+        wait_until_granted(&mut last, filter, CONVERGE_TIMEOUT).await;
     }
     assert_eq!(last.subscribe(&filters[3], 1).await, 0x97, "what a node that lives has is not free");
 }
@@ -147,13 +147,14 @@ async fn exclusive_topic_has_one_client_per_cluster() {
 #[tokio::test]
 async fn stored_session_keeps_its_exclusive_topic_after_a_restart() {
     for replicas in ["0", "1"] {
-        let options = NodeOptions::alone("n1").set("persistence.backend", "disk").set("persistence.replicas", replicas);
-        let mut node = Node::start(on(options)).await;
+        let options =
+            NodeOptions::single("n1").set("persistence.backend", "disk").set("persistence.replicas", replicas);
+        let mut node = Node::start(with_exclusive(options)).await;
         let mut ann = Raw::connect(node.mqtt(), &Connect::v5("ann").persistent()).await;
         assert_eq!(ann.subscribe("$exclusive/t", 1).await, 1);
         node.restart().await;
         assert_eq!(client(&node, "bob").await.subscribe("$exclusive/t", 1).await, 0x97, "{replicas} replicas");
         client(&node, "ann").await.disconnect().await;
-        wait_to_get(&mut client(&node, "bob").await, "$exclusive/t", SOON).await;
+        wait_until_granted(&mut client(&node, "bob").await, "$exclusive/t", MAX_WAIT).await;
     }
 }

@@ -6,14 +6,14 @@ use std::net::{SocketAddr, TcpStream, UdpSocket};
 use std::os::unix::net::UnixStream;
 use std::time::Duration;
 
-use tests::cluster::{Cluster, view};
+use tests::cluster::{Cluster, member_states};
 use tests::packet::Connect;
 use tests::raw::Raw;
-use tests::seed::Seeded;
+use tests::seed::Rng;
 
 const ROUNDS: usize = 60;
 
-fn junk(chance: &mut Seeded) -> Vec<u8> {
+fn junk(chance: &mut Rng) -> Vec<u8> {
     let len = 1 + chance.below(1400);
     match chance.below(6) {
         0 => b"GET /metrics HTTP/1.1\r\nHost: broker\r\n\r\n".to_vec(),
@@ -32,23 +32,23 @@ fn tls_client_hello() -> Vec<u8> {
     hello
 }
 
-fn say(mut stream: impl Read + Write, chance: &mut Seeded) {
+fn send_junk(mut stream: impl Read + Write, chance: &mut Rng) {
     let _ = stream.write_all(&junk(chance));
     if chance.below(2) == 0 {
         let _ = stream.read(&mut [0; 512]);
     }
 }
 
-fn tcp(address: SocketAddr, chance: &mut Seeded) {
+fn send_tcp_junk(address: SocketAddr, chance: &mut Rng) {
     let stream = TcpStream::connect(address).expect("the socket is still open");
     stream.set_read_timeout(Some(Duration::from_millis(20))).unwrap();
-    say(stream, chance);
+    send_junk(stream, chance);
 }
 
-async fn assert_unmoved(subject: &str, noise: impl Fn(&Cluster, &mut Seeded) + Send + 'static) {
-    let mut chance = Seeded::announce(subject);
+async fn assert_unaffected(subject: &str, noise: impl Fn(&Cluster, &mut Rng) + Send + 'static) {
+    let mut chance = Rng::from_env(subject);
     let cluster = Cluster::start(2).await;
-    let before = view(&cluster.nodes[0]).await.unwrap();
+    let before = member_states(&cluster.nodes[0]).await.unwrap();
     let mut witness = Raw::connect(cluster.nodes[0].mqtt(), &Connect::v5("witness")).await;
     witness.subscribe("witness", 1).await;
     let mut publisher = Raw::connect(cluster.nodes[1].mqtt(), &Connect::v5("publisher")).await;
@@ -63,7 +63,7 @@ async fn assert_unmoved(subject: &str, noise: impl Fn(&Cluster, &mut Seeded) + S
     assert_eq!(witness.receive().await.text(), "served");
     for node in &mut cluster.nodes {
         assert_eq!(node.exit_status(), None, "{} has ended", node.name());
-        assert_eq!(view(node).await.unwrap(), before, "as {} sees it", node.name());
+        assert_eq!(member_states(node).await.unwrap(), before, "as {} sees it", node.name());
         let log = node.log();
         assert!(!log.contains("panicked"), "{} panicked", node.name());
     }
@@ -71,17 +71,17 @@ async fn assert_unmoved(subject: &str, noise: impl Fn(&Cluster, &mut Seeded) + S
 
 #[tokio::test]
 async fn junk_on_the_mqtt_listener_changes_nothing() {
-    assert_unmoved("junk on MQTT", |cluster, chance| tcp(cluster.nodes[0].mqtt(), chance)).await;
+    assert_unaffected("junk on MQTT", |cluster, chance| send_tcp_junk(cluster.nodes[0].mqtt(), chance)).await;
 }
 
 #[tokio::test]
 async fn junk_on_the_peer_listener_changes_nothing() {
-    assert_unmoved("junk on peers", |cluster, chance| tcp(cluster.nodes[0].cluster(), chance)).await;
+    assert_unaffected("junk on peers", |cluster, chance| send_tcp_junk(cluster.nodes[0].cluster(), chance)).await;
 }
 
 #[tokio::test]
 async fn junk_on_the_gossip_socket_changes_nothing() {
-    assert_unmoved("junk on gossip", |cluster, chance| {
+    assert_unaffected("junk on gossip", |cluster, chance| {
         let socket = UdpSocket::bind("127.0.0.1:0").unwrap();
         for _ in 0..10 {
             socket.send_to(&junk(chance), cluster.nodes[0].cluster()).unwrap();
@@ -92,10 +92,10 @@ async fn junk_on_the_gossip_socket_changes_nothing() {
 
 #[tokio::test]
 async fn junk_on_the_admin_socket_changes_nothing() {
-    assert_unmoved("junk on admin", |cluster, chance| {
+    assert_unaffected("junk on admin", |cluster, chance| {
         let stream = UnixStream::connect(cluster.nodes[0].admin_socket()).expect("the socket is still open");
         stream.set_read_timeout(Some(Duration::from_millis(20))).unwrap();
-        say(stream, chance);
+        send_junk(stream, chance);
     })
     .await;
 }

@@ -7,7 +7,7 @@ use tests::raw::Raw;
 use tests::read::Packet;
 
 async fn node() -> Node {
-    Node::start(NodeOptions::alone("n1").set("mqtt.presence", "true")).await
+    Node::start(NodeOptions::single("n1").set("mqtt.presence", "true")).await
 }
 
 async fn watcher(node: &Node, filter: &str) -> Raw {
@@ -55,7 +55,7 @@ async fn events_of_a_client_come_in_order() {
 }
 
 #[tokio::test]
-async fn next_connection_comes_after_the_end_of_the_last() {
+async fn takeover_events_keep_their_order() {
     let node = node().await;
     let mut watcher = watcher(&node, "$presence/twin").await;
     let _first = Raw::connect(node.mqtt(), &Connect::v5("twin")).await;
@@ -77,8 +77,8 @@ async fn only_the_broker_publishes_events() {
 }
 
 #[tokio::test]
-async fn clients_can_use_its_topics_if_presence_is_off() {
-    let node = Node::start(NodeOptions::alone("n1")).await;
+async fn presence_topics_are_free_when_disabled() {
+    let node = Node::start(NodeOptions::single("n1")).await;
     let mut watcher = watcher(&node, "$presence/pump").await;
     Raw::connect(node.mqtt(), &Connect::v5("client")).await.publish("$presence/pump", b"mine", 1).await;
     assert_eq!(watcher.receive().await.text(), "mine");
@@ -86,12 +86,12 @@ async fn clients_can_use_its_topics_if_presence_is_off() {
 
 /// `#` matches no topic that begins with `$` [MQTT-4.7.2-1].
 #[tokio::test]
-async fn nobody_gets_events_without_asking() {
+async fn events_need_setting_and_explicit_filter() {
     let node = node().await;
     let mut all = watcher(&node, "#").await;
     Raw::connect(node.mqtt(), &Connect::v5("client")).await.disconnect().await;
     all.expect_silence().await;
-    let node = Node::start(NodeOptions::alone("n1")).await;
+    let node = Node::start(NodeOptions::single("n1")).await;
     let mut watcher = watcher(&node, "$presence/#").await;
     Raw::connect(node.mqtt(), &Connect::v5("client")).await.disconnect().await;
     watcher.expect_silence().await;
@@ -99,8 +99,8 @@ async fn nobody_gets_events_without_asking() {
 
 /// Only clients with a persistent session are in the store. One of them reconnects at once.
 #[tokio::test]
-async fn killed_node_tells_who_was_connected() {
-    let options = NodeOptions::alone("n1").set("mqtt.presence", "true").set("persistence.backend", "disk");
+async fn restart_reports_clients_of_killed_node() {
+    let options = NodeOptions::single("n1").set("mqtt.presence", "true").set("persistence.backend", "disk");
     let mut node = Node::start(options.set("node.workers", "1")).await;
     let persistent = |name| Connect::v5(name).persistent();
     let mut watcher = Raw::connect(node.mqtt(), &persistent("watcher")).await;

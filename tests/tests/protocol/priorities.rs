@@ -7,7 +7,7 @@ use tests::raw::Raw;
 const ALARMS: &str = r#"[{topic="alarm/#",priority=200},{topic="log/+",priority=1}]"#;
 
 /// What an offline client receives of six messages, with a queue of four.
-async fn after_absence(options: NodeOptions) -> Vec<String> {
+async fn queued_payloads(options: NodeOptions) -> Vec<String> {
     let options = options.set("queue_priority", ALARMS).set("persistence.queue_depth", "4");
     let node = Node::start(options).await;
     let away = Connect::v5("away").persistent();
@@ -31,11 +31,11 @@ async fn after_absence(options: NodeOptions) -> Vec<String> {
 
 #[tokio::test]
 async fn urgent_messages_come_first() {
-    assert_eq!(after_absence(NodeOptions::alone("n1")).await, ["c", "e", "b", "f"]);
+    assert_eq!(queued_payloads(NodeOptions::single("n1")).await, ["c", "e", "b", "f"]);
 }
 
 #[tokio::test]
-async fn what_has_no_priority_may_stand_before_all_that_has() {
-    let options = NodeOptions::alone("n1").set("persistence.default_priority", "highest");
-    assert_eq!(after_absence(options).await, ["a", "d", "c", "e"]);
+async fn default_priority_can_be_highest() {
+    let options = NodeOptions::single("n1").set("persistence.default_priority", "highest");
+    assert_eq!(queued_payloads(options).await, ["a", "d", "c", "e"]);
 }

@@ -5,7 +5,7 @@ use tests::cluster::Cluster;
 use tests::node::{Node, NodeOptions};
 use tests::packet::{Connect, Version, subscribe};
 use tests::raw::Raw;
-use tests::users::Files;
+use tests::users::AuthFiles;
 
 #[tokio::test]
 async fn both_forms_are_one_group_across_nodes() {
@@ -31,7 +31,7 @@ async fn both_forms_are_one_group_across_nodes() {
 
 #[tokio::test]
 async fn operators_see_and_use_the_short_form() {
-    let node = Node::start(NodeOptions::alone("n1")).await;
+    let node = Node::start(NodeOptions::single("n1")).await;
     let _client = Raw::connect(node.mqtt(), &Connect::v5("pump")).await;
     let run = async |line: &str| node.ctl().run(&line.split(' ').collect::<Vec<_>>()).await.ok();
     run("subscriptions add pump $queue/jobs/# 1").await;
@@ -44,7 +44,7 @@ async fn operators_see_and_use_the_short_form() {
 
 #[tokio::test]
 async fn rules_apply_to_the_inner_filter() {
-    let files = Files::new(&["ann"], "allow all all jobs/#\nallow all all $queue/#\n");
+    let files = AuthFiles::new(&["ann"], "allow all all jobs/#\nallow all all $queue/#\n");
     let node = Node::start(files.node()).await;
     let mut ann = Raw::connect(node.mqtt(), &Connect::v5("ann").login("ann", "ann")).await;
     for (filter, code) in [("$queue/jobs/1", 1), ("$queue/secret", 0x87), ("$queue/#", 0x87)] {
@@ -56,13 +56,13 @@ async fn rules_apply_to_the_inner_filter() {
 
 #[tokio::test]
 async fn refused_like_other_shared_subscriptions() {
-    let node = Node::start(NodeOptions::alone("n1")).await;
+    let node = Node::start(NodeOptions::single("n1")).await;
     let mut client = Raw::connect(node.mqtt(), &Connect::v5("client")).await;
     for filter in ["$queue/", "$queue/$queue/a", "$queue/$share/g/a", "$queue/$exclusive/a"] {
         assert_eq!(client.subscribe(filter, 1).await, 0x8F, "{filter}");
     }
     client.send(&subscribe(Version::V5, 9, &[("$queue/a", 0b101)])).await;
     assert_eq!(client.expect_close().await, Some(0x82), "No Local");
-    let node = Node::start(NodeOptions::alone("n2").set("mqtt.shared_subscription", "false")).await;
+    let node = Node::start(NodeOptions::single("n2").set("mqtt.shared_subscription", "false")).await;
     assert_eq!(Raw::connect(node.mqtt(), &Connect::v5("client")).await.subscribe("$queue/a", 1).await, 0x9E);
 }

@@ -1,13 +1,13 @@
 //! The reason strings of the broker: for whom, and up to which size (MQTT 5.0).
 
 use tests::node::{Node, NodeOptions};
-use tests::packet::{self, Connect, PublishOut, Version, acknowledge, property_byte, property_four, property_two};
+use tests::packet::{self, Connect, PublishOut, Version, acknowledge, property_byte, property_u16, property_u32};
 use tests::raw::Raw;
 use tests::read::Packet;
 
 /// Without wildcards and retained messages, so that refusals need no rules.
 async fn node() -> Node {
-    let options = NodeOptions::alone("n1");
+    let options = NodeOptions::single("n1");
     Node::start(
         options
             .set("mqtt.wildcard_subscription", "false")
@@ -18,7 +18,7 @@ async fn node() -> Node {
 }
 
 /// All answers with an error code, and their reason strings.
-async fn told(node: &Node, connect: &Connect) -> Vec<(Packet, Option<String>)> {
+async fn error_responses(node: &Node, connect: &Connect) -> Vec<(Packet, Option<String>)> {
     let mut client = Raw::connect(node.mqtt(), connect).await;
     let retained = |qos| PublishOut::new("t", b"x", qos, qos.into()).retained().encode(Version::V5);
     let asked = [
@@ -27,7 +27,7 @@ async fn told(node: &Node, connect: &Connect) -> Vec<(Packet, Option<String>)> {
         acknowledge(0x62, 9),
         acknowledge(0x50, 9),
         packet::subscribe(Version::V5, 5, &[("a", 0), ("#", 0)]),
-        PublishOut { properties: property_two(0x23, 0), ..PublishOut::new("t", b"x", 0, 0) }.encode(Version::V5),
+        PublishOut { properties: property_u16(0x23, 0), ..PublishOut::new("t", b"x", 0, 0) }.encode(Version::V5),
     ];
     let mut answers = vec![];
     for packet in asked {
@@ -50,9 +50,9 @@ fn codes() -> [Packet; 6] {
 }
 
 #[tokio::test]
-async fn every_answer_that_tells_of_an_error_says_why() {
+async fn errors_have_reason_strings() {
     let node = node().await;
-    let (answers, reasons): (Vec<_>, Vec<_>) = told(&node, &Connect::v5("c")).await.into_iter().unzip();
+    let (answers, reasons): (Vec<_>, Vec<_>) = error_responses(&node, &Connect::v5("c")).await.into_iter().unzip();
     assert_eq!(answers, codes());
     let (quota, unknown) = ("quota exceeded", "packet identifier not found");
     let wildcard = "wildcard subscriptions not supported";
@@ -62,26 +62,26 @@ async fn every_answer_that_tells_of_an_error_says_why() {
 }
 
 #[tokio::test]
-async fn who_wants_no_problem_information_is_told_why_only_at_the_end() {
+async fn no_problem_information_omits_ack_reasons() {
     let node = node().await;
     let connect = Connect::v5("c").property(property_byte(0x17, 0));
-    let (answers, reasons): (Vec<_>, Vec<_>) = told(&node, &connect).await.into_iter().unzip();
+    let (answers, reasons): (Vec<_>, Vec<_>) = error_responses(&node, &connect).await.into_iter().unzip();
     assert_eq!(answers, codes());
     assert_eq!(reasons[..5], [const { None }; 5]);
     assert!(reasons[5].is_some(), "DISCONNECT may say why all the same");
 }
 
 #[tokio::test]
-async fn who_takes_small_packets_only_is_told_the_code_alone() {
+async fn small_packet_limit_omits_reason_strings() {
     let node = node().await;
-    let connect = Connect::v5("c").property(property_four(0x27, 22));
-    let (answers, reasons): (Vec<_>, Vec<_>) = told(&node, &connect).await.into_iter().unzip();
+    let connect = Connect::v5("c").property(property_u32(0x27, 22));
+    let (answers, reasons): (Vec<_>, Vec<_>) = error_responses(&node, &connect).await.into_iter().unzip();
     assert_eq!(answers, codes());
     assert_eq!(reasons[2..], [const { None }; 4], "their reasons are longer");
 }
 
 #[tokio::test]
-async fn a_refused_connect_says_why_within_what_the_client_takes() {
+async fn connack_reason_respects_packet_limit() {
     let node = node().await;
     let long = Connect::v5(&"x".repeat(31));
     let refused = async |connect: &Connect| {
@@ -94,16 +94,16 @@ async fn a_refused_connect_says_why_within_what_the_client_takes() {
     assert_eq!(refused(&long).await, (0x85, Some(why.to_owned())));
     let silent = long.clone().property(property_byte(0x17, 0));
     assert!(refused(&silent).await.1.is_some(), "CONNACK says why all the same");
-    let small = long.property(property_four(0x27, 20));
+    let small = long.property(property_u32(0x27, 20));
     assert_eq!(refused(&small).await, (0x85, None));
-    let malformed = Connect::v5("c").property(property_four(0x27, 20)).property(property_two(0x21, 0));
+    let malformed = Connect::v5("c").property(property_u32(0x27, 20)).property(property_u16(0x21, 0));
     assert_eq!(refused(&malformed).await, (0x82, None), "also where the CONNECT is wrong further on");
 }
 
 #[tokio::test]
 async fn subscribe_with_oversized_suback_is_refused() {
     let node = node().await;
-    let connect = Connect::v5("c").persistent().property(property_four(0x27, 30));
+    let connect = Connect::v5("c").persistent().property(property_u32(0x27, 30));
     let filters: Vec<String> = (0..26).map(|number| format!("f/{number}")).collect();
     let asked: Vec<(&str, u8)> = filters.iter().map(|filter| (filter.as_str(), 0)).collect();
     let mut client = Raw::connect(node.mqtt(), &connect).await;

@@ -6,16 +6,16 @@ use tests::cluster::metric;
 use tests::node::{Node, NodeOptions};
 use tests::packet::{Connect, frame};
 use tests::raw::Raw;
-use tests::users::Files;
-use tests::wait::{SOON, eventually, soon};
+use tests::users::AuthFiles;
+use tests::wait::{MAX_WAIT, eventually, soon};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpSocket, TcpStream};
 
-use super::parting::UPGRADE;
+use super::closing::UPGRADE;
 
-async fn line(node: &Node, parts: &[&str]) -> String {
+async fn wait_for_line(node: &Node, parts: &[&str]) -> String {
     let what = format!("a line with {parts:?}");
-    let found = eventually(SOON, &what, async || {
+    let found = eventually(MAX_WAIT, &what, async || {
         let log = node.log();
         let has_all = |line: &&str| parts.iter().all(|part| line.contains(part));
         let found: Vec<String> = log.lines().filter(has_all).map(str::to_owned).collect();
@@ -27,18 +27,18 @@ async fn line(node: &Node, parts: &[&str]) -> String {
 }
 
 /// The start of the addresses of [`connect_as`].
-const OWN: &str = "127.0.1.";
+const CLIENT_NETWORK: &str = "127.0.1.";
 
 /// Each client has an IP address of its own. A port does not identify it: the kernel may give the same one to several
 /// connections. Clients of other tests may also connect, if the node got the former port of their broker.
 async fn connect_as(client: usize, address: SocketAddr) -> TcpStream {
     let socket = TcpSocket::new_v4().unwrap();
-    socket.bind(format!("{OWN}{client}:0").parse().unwrap()).unwrap();
+    socket.bind(format!("{CLIENT_NETWORK}{client}:0").parse().unwrap()).unwrap();
     socket.connect(address).await.unwrap()
 }
 
 /// Sends bytes, and reads to the end. Returns the local address.
-async fn say(client: usize, address: SocketAddr, bytes: &[u8]) -> String {
+async fn send_and_drain(client: usize, address: SocketAddr, bytes: &[u8]) -> String {
     let mut stream = connect_as(client, address).await;
     stream.write_all(bytes).await.unwrap();
     let _ = soon("the end", stream.read_to_end(&mut Vec::new())).await;
@@ -47,25 +47,29 @@ async fn say(client: usize, address: SocketAddr, bytes: &[u8]) -> String {
 
 #[tokio::test]
 async fn wrong_password_is_logged_without_it() {
-    let files = Files::new(&["ann"], "allow user ann all #\n");
+    let files = AuthFiles::new(&["ann"], "allow user ann all #\n");
     let node = Node::start(files.node()).await;
     for connect in [Connect::v311("gauge-1").login("ann", "hunter2"), Connect::v5("gauge-2").login("eve", "hunter2")] {
         let (client, connack) = Raw::try_connect(node.mqtt(), &connect).await;
         assert!(matches!(connack.code, 4 | 0x86), "{connack:?}");
         let user = format!("user=\"{}\"", connect.username.as_ref().unwrap());
         let peer = client.local_address().to_string();
-        line(&node, &["refused", &connect.client_id, &user, &peer, "tcp:default", "bad user name or password"]).await;
+        wait_for_line(
+            &node,
+            &["refused", &connect.client_id, &user, &peer, "tcp:default", "bad user name or password"],
+        )
+        .await;
     }
     assert!(!node.log().contains("hunter2"));
 }
 
 #[tokio::test]
-async fn what_a_client_is_called_stays_text_in_the_log() {
-    let files = Files::new(&["ann"], "allow user ann all #\n");
+async fn client_names_are_escaped_in_the_log() {
+    let files = AuthFiles::new(&["ann"], "allow user ann all #\n");
     let node = Node::start(files.node()).await;
     let name = "a\u{1b}[2J\r\n2026-01-01 ERROR all is lost\u{9b}31m\u{202e}";
     Raw::try_connect(node.mqtt(), &Connect::v5(name).login(name, "x")).await;
-    line(&node, &["refused", "all is lost"]).await;
+    wait_for_line(&node, &["refused", "all is lost"]).await;
     let log = node.log();
     assert!(!log.contains(['\u{1b}', '\r', '\u{9b}', '\u{202e}']), "{log}");
     assert!(!log.lines().any(|line| line.starts_with("2026-01-01 ERROR")), "{log}");
@@ -78,7 +82,7 @@ async fn failed_handshakes_are_logged() {
     let file = |name: &str| directory.path().join(name).display().to_string();
     std::fs::write(file("server.pem"), made.cert.pem()).unwrap();
     std::fs::write(file("server.key"), made.signing_key.serialize_pem()).unwrap();
-    let options = NodeOptions::alone("n1")
+    let options = NodeOptions::single("n1")
         .set("listeners.ws.default.bind", "127.0.0.1:0")
         .set("listeners.tls.default.bind", "127.0.0.1:0")
         .set("listeners.tls.default.certificate", &file("server.pem"))
@@ -100,29 +104,29 @@ async fn failed_handshakes_are_logged() {
         ("ws:default", &text, &["WebSocket text frame"]),
     ];
     for (client, (listener, bytes, parts)) in (1..).zip(cases) {
-        let peer = say(client, node.listener(listener), bytes).await;
-        line(&node, &[&[&*peer, listener, "refused"], parts].concat()).await;
+        let peer = send_and_drain(client, node.listener(listener), bytes).await;
+        wait_for_line(&node, &[&[&*peer, listener, "refused"], parts].concat()).await;
     }
     // A port scan is not a client, even if the node tries to read before it ends.
     let scan = connect_as(7, node.listener("tls:default")).await;
     let failed = metric(&node, "listener.tls.failed").await;
     drop(scan);
-    eventually(SOON, "the node notices the end", async || match metric(&node, "listener.tls.failed").await {
+    eventually(MAX_WAIT, "the node notices the end", async || match metric(&node, "listener.tls.failed").await {
         count if count > failed => Ok(()),
         count => Err(count.to_string()),
     })
     .await;
-    let last = say(8, node.mqtt(), get).await;
-    line(&node, &[&last]).await;
-    assert_eq!(node.log().matches(OWN).count(), 7, "{}", node.log());
+    let last = send_and_drain(8, node.mqtt(), get).await;
+    wait_for_line(&node, &[&last]).await;
+    assert_eq!(node.log().matches(CLIENT_NETWORK).count(), 7, "{}", node.log());
 }
 
 #[tokio::test]
-async fn whoever_knocks_for_ever_does_not_fill_the_log() {
-    let node = Node::start(NodeOptions::alone("n1")).await;
+async fn refusal_log_is_rate_limited() {
+    let node = Node::start(NodeOptions::single("n1")).await;
     let knocks = 400;
     for _ in 0..knocks {
-        say(1, node.mqtt(), b"GET / HTTP/1.1\r\n\r\n").await;
+        send_and_drain(1, node.mqtt(), b"GET / HTTP/1.1\r\n\r\n").await;
     }
     let lines = node.log().matches("a client is refused").count();
     assert!((100..knocks / 2).contains(&lines), "{lines} lines for {knocks} knocks");

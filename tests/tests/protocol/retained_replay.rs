@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 
 use tests::broker::Broker;
-use tests::packet::{self, Connect, PublishOut, Version, acknowledge, property_two};
+use tests::packet::{self, Connect, PublishOut, Version, acknowledge, property_u16};
 use tests::raw::Raw;
 
 const RETAINED: usize = 80_000;
@@ -52,13 +52,13 @@ impl Received {
 }
 
 fn reader(receive_maximum: u16) -> Connect {
-    Connect::v5("reader").persistent().property(property_two(0x21, receive_maximum))
+    Connect::v5("reader").persistent().property(property_u16(0x21, receive_maximum))
 }
 
 #[tokio::test]
 async fn replay_survives_reconnects() {
     let broker = Broker::start().await;
-    if broker.is_foreign() {
+    if broker.is_external() {
         return; // other brokers may have foreign messages, and may not resume a replay
     }
     retain(&broker, RETAINED, 1).await;
@@ -66,11 +66,11 @@ async fn replay_survives_reconnects() {
     let mut client = Raw::connect(broker.address(), &reader(20)).await;
     assert_eq!(client.subscribe("#", 1).await, 1);
     received.take(&mut client, 20_005).await;
-    client.abandon();
-    let (mut client, connack) = Raw::connect_with_answer(broker.address(), &reader(30)).await;
+    client.abort();
+    let (mut client, connack) = Raw::connect_with_ack(broker.address(), &reader(30)).await;
     assert!(connack.session_present);
     received.take(&mut client, 20_005).await;
-    let (mut taker, connack) = Raw::connect_with_answer(broker.address(), &reader(25)).await;
+    let (mut taker, connack) = Raw::connect_with_ack(broker.address(), &reader(25)).await;
     assert!(connack.session_present);
     assert_eq!(client.expect_close().await, Some(0x8e));
     received.take_all(&mut taker, RETAINED).await;
@@ -83,7 +83,7 @@ async fn replay_survives_reconnects() {
 #[tokio::test]
 async fn replay_follows_the_resumed_subscription() {
     let broker = Broker::start().await;
-    if broker.is_foreign() {
+    if broker.is_external() {
         return;
     }
     retain(&broker, 100, 1).await;
@@ -91,7 +91,7 @@ async fn replay_follows_the_resumed_subscription() {
     client.subscribe("r/#", 1).await;
     let mut received = Received::default();
     received.take(&mut client, 20).await;
-    client.abandon();
+    client.abort();
     let mut client = Raw::connect(broker.address(), &reader(10)).await;
     const QOS_0_AND_NO_RETAINED: u8 = 0x20;
     let id = client.new_id();
@@ -115,13 +115,13 @@ async fn replay_follows_the_resumed_subscription() {
 #[tokio::test]
 async fn a_replay_ends_with_the_session_or_the_subscription() {
     let broker = Broker::start().await;
-    if broker.is_foreign() {
+    if broker.is_external() {
         return;
     }
     retain(&broker, 100, 1).await;
     let mut client = Raw::connect(broker.address(), &reader(10)).await;
     client.subscribe("r/#", 1).await;
-    client.abandon();
+    client.abort();
     let clean = Connect { clean: true, ..reader(10) };
     let mut client = Raw::connect(broker.address(), &clean).await;
     client.expect_silence().await;
@@ -131,6 +131,6 @@ async fn a_replay_ends_with_the_session_or_the_subscription() {
     for publish in &window {
         client.complete(publish).await;
     }
-    let came = client.fence().await.len();
+    let came = client.ping().await.len();
     assert!(came <= 10, "what was on its way may come, no more: {came}");
 }

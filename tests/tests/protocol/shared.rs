@@ -8,7 +8,7 @@ use tests::packet::Connect;
 use tests::raw::Raw;
 
 /// Two members and a plain subscriber. Messages alternate between the members, and the plain subscriber gets all.
-async fn three_see_four_messages(members: [SocketAddr; 2], plain: SocketAddr, publisher: SocketAddr, topic: &str) {
+async fn check_group_delivery(members: [SocketAddr; 2], plain: SocketAddr, publisher: SocketAddr, topic: &str) {
     let shared = format!("$share/workers/{topic}");
     let mut one = Subscriber::start(members[0], &["-V", "mqttv5", "-q", "1", "-t", &shared]).await;
     let mut two = Subscriber::start(members[1], &["-V", "mqttv311", "-q", "1", "-t", &shared]).await;
@@ -23,22 +23,22 @@ async fn three_see_four_messages(members: [SocketAddr; 2], plain: SocketAddr, pu
 }
 
 #[tokio::test]
-async fn members_share_what_a_plain_subscriber_has_all_of_on_one_node() {
+async fn group_shares_messages_on_one_node() {
     let broker = Broker::start().await;
-    let (here, topic) = (broker.address(), broker.own("shared"));
-    three_see_four_messages([here, here], here, here, &topic).await;
+    let (here, topic) = (broker.address(), broker.unique("shared"));
+    check_group_delivery([here, here], here, here, &topic).await;
 }
 
 #[tokio::test]
 async fn group_shares_messages_across_nodes() {
     let cluster = Cluster::start(3).await;
     let [a, b, c] = [0, 1, 2].map(|node| cluster.nodes[node].mqtt());
-    three_see_four_messages([a, b], c, c, "jobs/shared").await;
+    check_group_delivery([a, b], c, c, "jobs/shared").await;
 }
 
 #[tokio::test]
-async fn listings_show_a_shared_subscription_as_its_client_wrote_it() {
-    let node = Node::start(NodeOptions::alone("n1")).await;
+async fn listings_show_the_share_prefix() {
+    let node = Node::start(NodeOptions::single("n1")).await;
     let mut client = Raw::connect(node.mqtt(), &Connect::v5("pump")).await;
     assert_eq!(client.subscribe("$share/g/plant/+/temp", 1).await, 1);
     assert_eq!(client.subscribe("plant/1/temp", 0).await, 0);

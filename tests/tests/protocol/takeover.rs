@@ -4,16 +4,16 @@ use tests::cluster::{Cluster, metric};
 use tests::node::NodeOptions;
 use tests::packet::Connect;
 use tests::raw::Raw;
-use tests::wait::{SOON, eventually};
+use tests::wait::{MAX_WAIT, eventually};
 
 async fn connect(cluster: &Cluster, node: usize, connect: Connect) -> (Raw, bool) {
-    let (raw, connack) = Raw::connect_with_answer(cluster.nodes[node].mqtt(), &connect.persistent()).await;
-    (raw.patient(SOON * 3), connack.session_present)
+    let (raw, connack) = Raw::connect_with_ack(cluster.nodes[node].mqtt(), &connect.persistent()).await;
+    (raw.timeout(MAX_WAIT * 3), connack.session_present)
 }
 
-async fn round(backend: &str) {
+async fn check_roaming(backend: &str) {
     let cluster = Cluster::start_with(3, |options| options.set("persistence.backend", backend)).await;
-    let mut pump = Raw::connect(cluster.nodes[1].mqtt(), &Connect::v5("pump")).await.patient(SOON * 3);
+    let mut pump = Raw::connect(cluster.nodes[1].mqtt(), &Connect::v5("pump")).await.timeout(MAX_WAIT * 3);
     let id = |version: &str| format!("panel-{version}");
     for version in ["v5", "v311"] {
         let as_version = || if version == "v5" { Connect::v5(&id(version)) } else { Connect::v311(&id(version)) };
@@ -22,7 +22,7 @@ async fn round(backend: &str) {
         panel.subscribe("t", 2).await;
         for turn in 1..7 {
             if turn % 2 == 0 {
-                panel.abandon();
+                panel.abort();
             }
             for qos in 1..=2 {
                 pump.publish("t", format!("{turn} at {qos}").as_bytes(), qos).await;
@@ -48,13 +48,13 @@ async fn round(backend: &str) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_client_goes_round_three_nodes_with_sessions_in_memory() {
-    round("memory").await;
+async fn memory_session_follows_its_client() {
+    check_roaming("memory").await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_client_goes_round_three_nodes_with_sessions_on_disk() {
-    round("disk").await;
+async fn disk_session_follows_its_client() {
+    check_roaming("disk").await;
 }
 
 /// The client starts a new session elsewhere while the node is down.
@@ -65,7 +65,7 @@ async fn returned_node_drops_only_outdated_sessions() {
     for name in ["panel", "lamp"] {
         let (mut client, _) = connect(&cluster, 1, Connect::v5(name)).await;
         client.subscribe(&format!("{name}/t"), 1).await;
-        client.abandon();
+        client.abort();
         let mut pump = Raw::connect(cluster.nodes[1].mqtt(), &Connect::v5("pump")).await;
         pump.publish(&format!("{name}/t"), b"before the kill", 1).await;
     }
@@ -75,18 +75,21 @@ async fn returned_node_drops_only_outdated_sessions() {
     panel.subscribe("panel/t", 1).await;
     cluster.nodes[1].restart().await;
     cluster.wait_until_all_up().await;
-    let mut pump = Raw::connect(cluster.nodes[1].mqtt(), &Connect::v5("pump")).await.patient(SOON * 3);
+    let mut pump = Raw::connect(cluster.nodes[1].mqtt(), &Connect::v5("pump")).await.timeout(MAX_WAIT * 3);
     pump.publish("panel/t", b"after", 1).await;
     assert_eq!(panel.receive().await.text(), "after", "the later session is the one that there is");
-    eventually(SOON * 3, "the older session is dropped, and what waited in it is counted", async || {
-        match metric(&cluster.nodes[1], "delivery.dropped.superseded").await {
-            0 => Err("nothing is counted".to_owned()),
-            _ => Ok(()),
-        }
+    eventually(MAX_WAIT * 3, "the older session is dropped, and what waited in it is counted", async || match metric(
+        &cluster.nodes[1],
+        "delivery.dropped.superseded",
+    )
+    .await
+    {
+        0 => Err("nothing is counted".to_owned()),
+        _ => Ok(()),
     })
     .await;
     panel.expect_silence().await;
-    panel.abandon();
+    panel.abort();
     let (mut panel, is_present) = connect(&cluster, 1, Connect::v5("panel")).await;
     assert!(is_present, "the later session comes to where the older one was");
     panel.expect_silence().await;

@@ -11,13 +11,13 @@ use tests::read::Packet;
 const VERSIONS: [Version; 2] = [Version::V31, Version::V311];
 
 #[tokio::test]
-async fn a_client_id_of_1_to_23_letters_and_digits_is_taken() {
+async fn standard_client_ids_are_accepted() {
     let broker = Broker::start().await;
     let all = "0123456789abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ";
     let ids = ["0", "Z", &all[..23], &all[23..46], &all[39..]];
     for version in VERSIONS {
         for id in ids {
-            let (client, connack) = Raw::connect_with_answer(broker.address(), &Connect::new(version, id)).await;
+            let (client, connack) = Raw::connect_with_ack(broker.address(), &Connect::new(version, id)).await;
             assert!(!connack.session_present, "{id}");
             client.disconnect().await;
         }
@@ -26,17 +26,17 @@ async fn a_client_id_of_1_to_23_letters_and_digits_is_taken() {
 
 #[tokio::test]
 async fn rejected_client_id_gets_code_2() {
-    let node = Node::start(NodeOptions::alone("n1").set("mqtt.max_client_id_len", "23")).await;
+    let node = Node::start(NodeOptions::single("n1").set("mqtt.max_client_id_len", "23")).await;
     let (mut client, connack) = Raw::try_connect(node.mqtt(), &Connect::v311(&"x".repeat(24))).await;
     assert_eq!((connack.code, connack.session_present), (2, false));
-    assert_eq!(client.next_or_end().await, None);
+    assert_eq!(client.next_packet().await, None);
     Raw::connect(node.mqtt(), &Connect::v311(&"x".repeat(23))).await.disconnect().await;
 }
 
 #[tokio::test]
-async fn each_client_without_an_id_is_a_client_of_its_own() {
+async fn empty_client_ids_are_distinct_clients() {
     let broker = Broker::start().await;
-    let topic = broker.own("nameless");
+    let topic = broker.unique("nameless");
     let mut first = Raw::connect(broker.address(), &Connect::v311("")).await;
     let mut second = Raw::connect(broker.address(), &Connect::v311("")).await;
     first.subscribe(&topic, 1).await;
@@ -46,17 +46,17 @@ async fn each_client_without_an_id_is_a_client_of_its_own() {
 }
 
 #[tokio::test]
-async fn state_belongs_to_the_client_id_that_made_it() {
+async fn session_state_is_per_client_id() {
     let broker = Broker::start().await;
     for version in VERSIONS {
-        let connects = ["a", "A"].map(|id| Connect::new(version, &broker.own(id)).persistent());
-        let topics = ["a", "A"].map(|id| broker.own(&format!("of/{id}/{version:?}")));
+        let connects = ["a", "A"].map(|id| Connect::new(version, &broker.unique(id)).persistent());
+        let topics = ["a", "A"].map(|id| broker.unique(&format!("of/{id}/{version:?}")));
         for (connect, topic) in connects.iter().zip(&topics) {
             let mut client = Raw::connect(broker.address(), connect).await;
             client.subscribe(topic, 1).await;
             client.disconnect().await;
         }
-        let mut publisher = Raw::connect(broker.address(), &Connect::new(version, &broker.own("publisher"))).await;
+        let mut publisher = Raw::connect(broker.address(), &Connect::new(version, &broker.unique("publisher"))).await;
         for topic in &topics {
             publisher.publish(topic, topic.as_bytes(), 1).await;
         }
@@ -72,11 +72,11 @@ async fn state_belongs_to_the_client_id_that_made_it() {
 async fn clean_session_ends_the_previous_one() {
     let broker = Broker::start().await;
     for version in VERSIONS {
-        let topic = broker.own(&format!("clean{version:?}"));
-        let retained = broker.own(&format!("retained{version:?}"));
-        let clean = Connect::new(version, &broker.own("cleaner"));
+        let topic = broker.unique(&format!("clean{version:?}"));
+        let retained = broker.unique(&format!("retained{version:?}"));
+        let clean = Connect::new(version, &broker.unique("cleaner"));
         let kept = clean.clone().persistent();
-        let mut publisher = Raw::connect(broker.address(), &Connect::new(version, &broker.own("publisher"))).await;
+        let mut publisher = Raw::connect(broker.address(), &Connect::new(version, &broker.unique("publisher"))).await;
 
         let mut client = Raw::connect(broker.address(), &kept).await;
         client.subscribe(&topic, 1).await;
@@ -100,20 +100,20 @@ async fn clean_session_ends_the_previous_one() {
 }
 
 #[tokio::test]
-async fn nothing_behind_a_connect_that_is_refused_is_handled() {
+async fn packets_after_refused_connect_are_ignored() {
     let broker = Broker::start().await;
-    let topic = broker.own("refused");
-    let mut watcher = Raw::connect(broker.address(), &Connect::v311(&broker.own("watcher"))).await;
+    let topic = broker.unique("refused");
+    let mut watcher = Raw::connect(broker.address(), &Connect::v311(&broker.unique("watcher"))).await;
     watcher.subscribe(&topic, 1).await;
     let publish = PublishOut::new(&topic, b"x", 0, 0).retained().encode(Version::V311);
-    let mut of_no_level = Connect::v311(&broker.own("level")).encode();
+    let mut of_no_level = Connect::v311(&broker.unique("level")).encode();
     of_no_level[8] = 0;
     for (connect, code) in [(Connect::v311("").persistent().encode(), 2), (of_no_level, 1)] {
         let mut client = Raw::open(broker.address(), Version::V311).await;
         client.send(&[connect, publish.clone(), packet::subscribe(Version::V311, 1, &[("#", 0)])].concat()).await;
         let Packet::Connack(connack) = client.expect().await else { panic!("CONNACK is first") };
         assert_eq!((connack.code, connack.session_present), (code, false));
-        assert_eq!(client.next_or_end().await, None, "a close is all that follows");
+        assert_eq!(client.next_packet().await, None, "a close is all that follows");
     }
     watcher.expect_silence().await;
     watcher.subscribe(&topic, 0).await;
@@ -124,21 +124,21 @@ async fn nothing_behind_a_connect_that_is_refused_is_handled() {
 async fn will_keeps_qos_and_retain() {
     let broker = Broker::start().await;
     for version in VERSIONS {
-        let mut watcher = Raw::connect(broker.address(), &Connect::new(version, &broker.own("watcher"))).await;
+        let mut watcher = Raw::connect(broker.address(), &Connect::new(version, &broker.unique("watcher"))).await;
         for (qos, retain) in [(0, false), (1, false), (2, false), (0, true), (1, true), (2, true)] {
-            let topic = broker.own(&format!("will/{version:?}/{qos}/{retain}"));
+            let topic = broker.unique(&format!("will/{version:?}/{qos}/{retain}"));
             watcher.subscribe(&topic, 2).await;
             let will = Will { qos, retain, ..Will::new(&topic, "gone") };
-            let mortal = Connect::new(version, &broker.own("mortal")).persistent();
-            Raw::connect(broker.address(), &mortal.clone().will(will)).await.abandon();
+            let mortal = Connect::new(version, &broker.unique("mortal")).persistent();
+            Raw::connect(broker.address(), &mortal.clone().will(will)).await.abort();
             let came = watcher.receive().await;
             assert_eq!((came.text(), came.qos, came.retain), ("gone", qos, false), "{version:?}");
             // The session continues without the will: no end of a later connection sends it again.
             Raw::connect(broker.address(), &mortal).await.disconnect().await;
-            Raw::connect(broker.address(), &mortal).await.abandon();
+            Raw::connect(broker.address(), &mortal).await.abort();
             Raw::connect(broker.address(), &mortal).await.disconnect().await;
             watcher.expect_silence().await;
-            let mut late = Raw::connect(broker.address(), &Connect::new(version, &broker.own("late"))).await;
+            let mut late = Raw::connect(broker.address(), &Connect::new(version, &broker.unique("late"))).await;
             late.subscribe(&topic, 2).await;
             if retain {
                 let kept = late.receive().await;
@@ -150,14 +150,14 @@ async fn will_keeps_qos_and_retain() {
 }
 
 #[tokio::test]
-async fn a_will_is_sent_however_a_connection_ends_without_disconnect() {
-    let node = Node::start(NodeOptions::alone("n1")).await;
+async fn every_abnormal_close_sends_the_will() {
+    let node = Node::start(NodeOptions::single("n1")).await;
     let mut watcher = Raw::connect(node.mqtt(), &Connect::v311("watcher")).await;
     watcher.subscribe("will", 1).await;
     for version in VERSIONS {
         let connect = Connect::new(version, "mortal").persistent().will(Will::new("will", "gone"));
         let mut client = Raw::connect(node.mqtt(), &connect.clone().keep_alive(1)).await;
-        assert_eq!(client.next_or_end().await, None, "{version:?}: silent for too long");
+        assert_eq!(client.next_packet().await, None, "{version:?}: silent for too long");
         assert_eq!(watcher.receive().await.text(), "gone");
 
         let wrong: [&[u8]; 2] = [&[0x36, 3, 0, 1, b'a'], &[0xe1, 0]]; // QoS 3, and a DISCONNECT with flags
@@ -165,7 +165,7 @@ async fn a_will_is_sent_however_a_connection_ends_without_disconnect() {
             let mut client = Raw::connect(node.mqtt(), &connect).await;
             client.send(packet).await;
             assert_eq!(watcher.receive().await.text(), "gone", "{version:?}: {packet:02x?}");
-            assert_eq!(client.next_or_end().await, None);
+            assert_eq!(client.next_packet().await, None);
         }
 
         let _kicked = Raw::connect(node.mqtt(), &connect).await;
@@ -200,9 +200,9 @@ async fn wills_reach_other_nodes() {
 }
 
 #[tokio::test]
-async fn the_end_of_a_connection_without_a_will_publishes_nothing() {
+async fn close_without_will_publishes_nothing() {
     let broker = Broker::start().await;
-    if broker.is_foreign() {
+    if broker.is_external() {
         return; // others publish there too
     }
     let mut watcher = Raw::connect(broker.address(), &Connect::v311("watcher")).await;
@@ -211,7 +211,7 @@ async fn the_end_of_a_connection_without_a_will_publishes_nothing() {
         let mortal = Connect::new(version, "mortal").persistent();
         let had_one = mortal.clone().will(Will::new("will", "of an earlier connection"));
         Raw::connect(broker.address(), &had_one).await.disconnect().await;
-        Raw::connect(broker.address(), &mortal).await.abandon();
+        Raw::connect(broker.address(), &mortal).await.abort();
         // After a takeover or a resumed session, the previous connection has ended when this one is answered.
         Raw::connect(broker.address(), &mortal).await.disconnect().await;
     }
@@ -219,19 +219,19 @@ async fn the_end_of_a_connection_without_a_will_publishes_nothing() {
 }
 
 #[tokio::test]
-async fn a_pubrel_that_was_not_completed_comes_again_in_3x() {
+async fn pubrel_is_resent_after_reconnect() {
     let broker = Broker::start().await;
     for version in VERSIONS {
-        let topic = broker.own(&format!("release{version:?}"));
-        let connect = Connect::new(version, &broker.own("releaser")).persistent();
+        let topic = broker.unique(&format!("release{version:?}"));
+        let connect = Connect::new(version, &broker.unique("releaser")).persistent();
         let mut client = Raw::connect(broker.address(), &connect).await;
         client.subscribe(&topic, 2).await;
-        let mut publisher = Raw::connect(broker.address(), &Connect::new(version, &broker.own("publisher"))).await;
+        let mut publisher = Raw::connect(broker.address(), &Connect::new(version, &broker.unique("publisher"))).await;
         publisher.publish(&topic, b"once", 2).await;
         let publish = client.expect_publish().await;
         client.send(&packet::acknowledge(0x50, publish.id)).await;
         assert_eq!(client.expect().await, Packet::Pubrel(publish.id, 0));
-        client.abandon();
+        client.abort();
         let mut client = Raw::connect(broker.address(), &connect).await;
         assert_eq!(client.expect().await, Packet::Pubrel(publish.id, 0), "{version:?}: and no second PUBLISH");
         client.send(&packet::acknowledge(0x70, publish.id)).await;
@@ -244,10 +244,10 @@ async fn a_pubrel_that_was_not_completed_comes_again_in_3x() {
 async fn pubrels_leave_in_the_order_of_the_pubrecs() {
     let broker = Broker::start().await;
     for version in VERSIONS {
-        let topic = broker.own("order");
-        let mut client = Raw::connect(broker.address(), &Connect::new(version, &broker.own("slow"))).await;
+        let topic = broker.unique("order");
+        let mut client = Raw::connect(broker.address(), &Connect::new(version, &broker.unique("slow"))).await;
         client.subscribe(&topic, 2).await;
-        let mut publisher = Raw::connect(broker.address(), &Connect::new(version, &broker.own("publisher"))).await;
+        let mut publisher = Raw::connect(broker.address(), &Connect::new(version, &broker.unique("publisher"))).await;
         let mut ids = vec![];
         for _ in 0..4 {
             publisher.publish(&topic, b"x", 2).await;

@@ -9,20 +9,20 @@ use tests::read::Packet;
 const VERSIONS: [Version; 2] = [Version::V31, Version::V311];
 
 async fn pair(broker: &Broker, version: Version) -> (Raw, Raw) {
-    let subscriber = Raw::connect(broker.address(), &Connect::new(version, &broker.own("subscriber"))).await;
-    let publisher = Raw::connect(broker.address(), &Connect::new(version, &broker.own("publisher"))).await;
+    let subscriber = Raw::connect(broker.address(), &Connect::new(version, &broker.unique("subscriber"))).await;
+    let publisher = Raw::connect(broker.address(), &Connect::new(version, &broker.unique("publisher"))).await;
     (subscriber, publisher)
 }
 
 #[tokio::test]
-async fn the_dup_flag_of_a_publisher_goes_no_further() {
+async fn dup_flag_is_not_forwarded() {
     let broker = Broker::start().await;
     for version in VERSIONS {
         let (mut subscriber, mut publisher) = pair(&broker, version).await;
-        let topic = broker.own("dup");
+        let topic = broker.unique("dup");
         subscriber.subscribe(&topic, 2).await;
         for qos in [1, 2] {
-            publisher.exchange(PublishOut::new(&topic, b"x", qos, 9).again()).await;
+            publisher.publish_packet(PublishOut::new(&topic, b"x", qos, 9).duplicate()).await;
             let came = subscriber.receive().await;
             assert_eq!((came.qos, came.dup), (qos, false), "{version:?}");
         }
@@ -30,16 +30,16 @@ async fn the_dup_flag_of_a_publisher_goes_no_further() {
 }
 
 #[tokio::test]
-async fn after_its_acknowledgement_an_id_stands_for_a_new_message() {
+async fn packet_id_is_reusable_after_ack() {
     let broker = Broker::start().await;
     for version in VERSIONS {
         let (mut subscriber, mut publisher) = pair(&broker, version).await;
-        let topic = broker.own("again");
+        let topic = broker.unique("again");
         subscriber.subscribe(&topic, 2).await;
         for qos in [1, 2] {
-            publisher.exchange(PublishOut::new(&topic, b"one", qos, 7)).await;
+            publisher.publish_packet(PublishOut::new(&topic, b"one", qos, 7)).await;
             // The flag marks a repetition, but the receiver must not rely on it.
-            publisher.exchange(PublishOut::new(&topic, b"two", qos, 7).again()).await;
+            publisher.publish_packet(PublishOut::new(&topic, b"two", qos, 7).duplicate()).await;
             assert_eq!(subscriber.receive().await.text(), "one", "{version:?} QoS {qos}");
             assert_eq!(subscriber.receive().await.text(), "two", "{version:?} QoS {qos}");
         }
@@ -52,8 +52,8 @@ async fn unretained_publish_keeps_the_retained_one() {
     let broker = Broker::start().await;
     for version in VERSIONS {
         let (mut subscriber, mut publisher) = pair(&broker, version).await;
-        let never = broker.own(&format!("never{version:?}"));
-        let kept = broker.own(&format!("kept{version:?}"));
+        let never = broker.unique(&format!("never{version:?}"));
+        let kept = broker.unique(&format!("kept{version:?}"));
         publisher.publish_retained(&kept, b"kept", 1).await;
         for payload in [&b"live"[..], b""] {
             for topic in [&never, &kept] {
@@ -62,7 +62,7 @@ async fn unretained_publish_keeps_the_retained_one() {
                 }
             }
         }
-        publisher.fence().await;
+        publisher.ping().await;
         subscriber.subscribe(&never, 2).await;
         subscriber.expect_silence().await;
         subscriber.subscribe(&kept, 2).await;
@@ -77,12 +77,12 @@ async fn retained_messages_keep_their_qos() {
     let broker = Broker::start().await;
     for version in VERSIONS {
         let (mut subscriber, mut publisher) = pair(&broker, version).await;
-        let root = broker.own(&format!("stored{version:?}"));
+        let root = broker.unique(&format!("stored{version:?}"));
         for qos in 0..=2 {
             publisher.publish_retained(&format!("{root}/{qos}"), b"old", 2).await;
             publisher.publish_retained(&format!("{root}/{qos}"), qos.to_string().as_bytes(), qos).await;
         }
-        publisher.fence().await;
+        publisher.ping().await;
         for granted in [2, 1] {
             subscriber.subscribe(&format!("{root}/#"), granted).await;
             let mut came = vec![];
@@ -100,9 +100,9 @@ async fn retained_messages_keep_their_qos() {
 }
 
 #[tokio::test]
-async fn overlapping_subscriptions_bring_one_copy_at_the_highest_qos() {
+async fn overlapping_filters_deliver_once_at_highest_qos() {
     let broker = Broker::start().await;
-    if broker.is_foreign() {
+    if broker.is_external() {
         return; // a copy for each subscription is valid too
     }
     for version in VERSIONS {
@@ -123,7 +123,7 @@ async fn filters_of_one_subscribe_get_one_answer() {
     let broker = Broker::start().await;
     for version in VERSIONS {
         let (mut subscriber, mut publisher) = pair(&broker, version).await;
-        let [a, b, c] = ["a", "b", "c"].map(|name| broker.own(&format!("{name}{version:?}")));
+        let [a, b, c] = ["a", "b", "c"].map(|name| broker.unique(&format!("{name}{version:?}")));
         publisher.publish_retained(&b, b"retained", 2).await;
         subscriber.send(&packet::subscribe(version, 0xabcd, &[(&a, 0), (&b, 2), (&c, 1), (&a, 1)])).await;
         assert_eq!(subscriber.expect().await, Packet::Suback(0xabcd, vec![0, 2, 1, 1]), "{version:?}");
@@ -138,11 +138,11 @@ async fn filters_of_one_subscribe_get_one_answer() {
 }
 
 #[tokio::test]
-async fn a_repeated_subscription_brings_what_is_retained_again() {
+async fn resubscribe_replays_retained_messages() {
     let broker = Broker::start().await;
     for version in VERSIONS {
         let (mut subscriber, mut publisher) = pair(&broker, version).await;
-        let topic = broker.own(&format!("again{version:?}"));
+        let topic = broker.unique(&format!("again{version:?}"));
         publisher.publish_retained(&topic, b"x", 2).await;
         for granted in [1, 1, 0, 2] {
             assert_eq!(subscriber.subscribe(&topic, granted).await, granted);
@@ -158,9 +158,9 @@ async fn unsubscribe_compares_filters_literally() {
     let broker = Broker::start().await;
     for version in VERSIONS {
         let (mut subscriber, mut publisher) = pair(&broker, version).await;
-        let [exact, wild] = ["x/b", "+/b"].map(|tail| format!("{}/{tail}", broker.own("root")));
+        let [exact, wild] = ["x/b", "+/b"].map(|tail| format!("{}/{tail}", broker.unique("root")));
         let topic = exact.clone();
-        let near = [exact.to_uppercase(), format!("{exact}/"), format!("{}/#", broker.own("root")), "#".to_owned()];
+        let near = [exact.to_uppercase(), format!("{exact}/"), format!("{}/#", broker.unique("root")), "#".to_owned()];
         subscriber.subscribe(&exact, 1).await;
         let near: Vec<&str> = near.iter().map(String::as_str).chain([wild.as_str()]).collect();
         subscriber.send(&packet::unsubscribe(version, 11, &near)).await;
@@ -177,13 +177,13 @@ async fn unsubscribe_compares_filters_literally() {
 }
 
 #[tokio::test]
-async fn what_was_in_flight_is_completed_after_an_unsubscribe() {
+async fn inflight_messages_complete_after_unsubscribe() {
     let broker = Broker::start().await;
     for version in VERSIONS {
-        let topic = broker.own("flying");
-        let connect = Connect::new(version, &broker.own("leaver")).persistent();
+        let topic = broker.unique("flying");
+        let connect = Connect::new(version, &broker.unique("leaver")).persistent();
         let mut client = Raw::connect(broker.address(), &connect).await;
-        let mut publisher = Raw::connect(broker.address(), &Connect::new(version, &broker.own("publisher"))).await;
+        let mut publisher = Raw::connect(broker.address(), &Connect::new(version, &broker.unique("publisher"))).await;
         client.subscribe(&topic, 2).await;
         for (text, qos) in [("one", 1), ("two", 2), ("three", 2)] {
             publisher.publish(&topic, text.as_bytes(), qos).await;
@@ -193,7 +193,7 @@ async fn what_was_in_flight_is_completed_after_an_unsubscribe() {
         client.unsubscribe(&topic).await;
         client.complete(&two).await;
         client.expect_silence().await;
-        client.abandon();
+        client.abort();
         let mut client = Raw::connect(broker.address(), &connect).await;
         for open in [one, three] {
             let again = client.receive().await;
@@ -213,7 +213,7 @@ async fn topics_are_compared_byte_by_byte() {
         ["\u{e9}", "e\u{301}", "a", "\u{feff}a", "a\u{feff}", "A", "a ", "\u{378}", "\u{e000}", "\u{3a9}", "\u{2126}"];
     for version in VERSIONS {
         let (mut subscriber, mut publisher) = pair(&broker, version).await;
-        let topics = names.map(|name| format!("{}/{name}", broker.own("bytes")));
+        let topics = names.map(|name| format!("{}/{name}", broker.unique("bytes")));
         for topic in &topics {
             subscriber.subscribe(topic, 1).await;
             publisher.publish(topic, topic.as_bytes(), 1).await;
@@ -222,7 +222,7 @@ async fn topics_are_compared_byte_by_byte() {
             for other in topics.iter().filter(|other| *other != topic) {
                 publisher.publish(other, b"", 0).await;
             }
-            publisher.fence().await;
+            publisher.ping().await;
             subscriber.expect_silence().await;
             subscriber.unsubscribe(topic).await;
         }

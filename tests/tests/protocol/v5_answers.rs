@@ -5,18 +5,18 @@ use std::time::Duration;
 
 use tests::node::{Node, NodeOptions};
 use tests::packet::{
-    self, Connect, PINGREQ, PublishOut, Version, property_byte, property_four, property_two, user_property,
+    self, Connect, PINGREQ, PublishOut, Version, property_byte, property_u16, property_u32, user_property,
 };
 use tests::raw::Raw;
 use tests::read::{Packet, Value};
-use tests::users::Files;
+use tests::users::AuthFiles;
 
 const V5: Version = Version::V5;
 const NOT_AUTHORIZED: u8 = 0x87;
 const ID_NOT_FOUND: u8 = 0x92;
 
 /// Causes one response of each kind, and returns them. The client has no permission for `denied`.
-async fn one_of_each(client: &mut Raw) -> Vec<Packet> {
+async fn collect_responses(client: &mut Raw) -> Vec<Packet> {
     let requests = [
         PublishOut::new("denied", b"", 1, 1).encode(V5),
         PublishOut::new("denied", b"", 2, 2).encode(V5),
@@ -52,47 +52,47 @@ fn expected() -> Vec<Packet> {
     ]
 }
 
-async fn guarded() -> (Files, Node) {
+async fn node_with_acl() -> (AuthFiles, Node) {
     let rules = "allow user ann all free\nallow user ann all other\n";
-    let files = Files::new(&["ann"], rules);
+    let files = AuthFiles::new(&["ann"], rules);
     let node = Node::start(files.node()).await;
     (files, node)
 }
 
 #[tokio::test]
 async fn answers_have_id_and_valid_code() {
-    let (_files, node) = guarded().await;
+    let (_files, node) = node_with_acl().await;
     let mut client = Raw::connect(node.mqtt(), &Connect::v5("ann").login("ann", "ann")).await;
-    assert_eq!(one_of_each(&mut client).await, expected());
+    assert_eq!(collect_responses(&mut client).await, expected());
 }
 
 #[tokio::test]
 async fn answers_fit_the_clients_packet_size() {
-    let (_files, node) = guarded().await;
+    let (_files, node) = node_with_acl().await;
     for limit in [20, 21, 25, 30] {
-        let connect = Connect::v5("ann").login("ann", "ann").property(property_four(0x27, limit));
-        let mut client = Raw::open(node.mqtt(), V5).await.at_most(limit);
+        let connect = Connect::v5("ann").login("ann", "ann").property(property_u32(0x27, limit));
+        let mut client = Raw::open(node.mqtt(), V5).await.max_packet_size(limit);
         client.send(&connect.encode()).await;
         let Packet::Connack(connack) = client.expect().await else { panic!("CONNACK is first") };
         assert_eq!(connack.code, 0, "{limit} bytes");
-        assert_eq!(one_of_each(&mut client).await, expected(), "{limit} bytes");
+        assert_eq!(collect_responses(&mut client).await, expected(), "{limit} bytes");
         client.send(&[0x36, 0]).await; // QoS 3
         assert_eq!(client.expect_close().await, Some(0x81), "{limit} bytes");
     }
 }
 
 #[tokio::test]
-async fn who_wants_no_problem_information_gets_codes_alone() {
-    let (_files, node) = guarded().await;
+async fn no_problem_information_gives_only_codes() {
+    let (_files, node) = node_with_acl().await;
     let connect = Connect::v5("ann").login("ann", "ann").property(property_byte(0x17, 0));
     // SUBACK with four codes is the longest answer, and leaves no room for a property.
-    let mut client = Raw::connect(node.mqtt(), &connect).await.at_most(9);
-    assert_eq!(one_of_each(&mut client).await, expected(), "[MQTT-3.1.2-29]");
+    let mut client = Raw::connect(node.mqtt(), &connect).await.max_packet_size(9);
+    assert_eq!(collect_responses(&mut client).await, expected(), "[MQTT-3.1.2-29]");
 }
 
 #[tokio::test]
 async fn stored_message_keeps_properties() {
-    let node = Node::start(NodeOptions::alone("b1")).await;
+    let node = Node::start(NodeOptions::single("b1")).await;
     let sleeper = Connect::v5("sleeper").persistent();
     let mut client = Raw::connect(node.mqtt(), &sleeper).await;
     client.subscribe("t/#", 0x21).await; // the client has seen the retained message already
@@ -100,10 +100,10 @@ async fn stored_message_keeps_properties() {
     let mut publisher = Raw::connect(node.mqtt(), &Connect::v5("publisher")).await;
     for (topic, expiry) in [("t/short", 1), ("t/long", 100)] {
         let mut publish = PublishOut::new(topic, b"x", 1, 9).retained();
-        publish.properties = [property_four(0x02, expiry), user_property("b", "1"), user_property("a", "2")].concat();
+        publish.properties = [property_u32(0x02, expiry), user_property("b", "1"), user_property("a", "2")].concat();
         publish.properties.extend(packet::property_text(0x03, "text/plain"));
-        publish.properties.extend(property_two(0x23, 1)); // concerns only the publisher and the broker
-        publisher.exchange(publish).await;
+        publish.properties.extend(property_u16(0x23, 1)); // concerns only the publisher and the broker
+        publisher.publish_packet(publish).await;
     }
     tokio::time::sleep(Duration::from_millis(2100)).await; // this tests the clock itself
     let mut late = Raw::connect(node.mqtt(), &Connect::v5("late")).await;

@@ -2,7 +2,7 @@
 //! names the test for each statement.
 
 use tests::node::{Node, NodeOptions};
-use tests::packet::{self, Connect, PINGREQ, PublishOut, Version, frame, property_byte, property_two};
+use tests::packet::{self, Connect, PINGREQ, PublishOut, Version, frame, property_byte, property_u16};
 use tests::raw::Raw;
 use tests::read::Packet;
 
@@ -18,15 +18,15 @@ async fn pair(node: &Node, qos: u8) -> (Raw, Raw) {
 }
 
 async fn node() -> Node {
-    Node::start(NodeOptions::alone("b1")).await
+    Node::start(NodeOptions::single("b1")).await
 }
 
-fn refusing(first: u8, id: u16) -> Vec<u8> {
+fn negative_ack(first: u8, id: u16) -> Vec<u8> {
     frame(first, &[&id.to_be_bytes()[..], &[0x83]].concat())
 }
 
 #[tokio::test]
-async fn each_qos_has_its_answer_with_the_id_that_was_sent() {
+async fn acks_have_the_packet_id() {
     let node = node().await;
     let mut client = Raw::connect(node.mqtt(), &Connect::v5("publisher")).await;
     client.send(&PublishOut::new("t", b"", 0, 0).encode(V5)).await;
@@ -49,7 +49,7 @@ async fn dup_of_the_publisher_is_not_passed_on() {
     let node = node().await;
     let (mut subscriber, mut publisher) = pair(&node, 2).await;
     for qos in [1, 2] {
-        publisher.exchange(PublishOut::new("t", b"x", qos, 9).again()).await;
+        publisher.publish_packet(PublishOut::new("t", b"x", qos, 9).duplicate()).await;
         assert!(!subscriber.receive().await.dup, "QoS {qos} [MQTT-3.3.1-3]");
     }
 }
@@ -60,7 +60,7 @@ async fn packet_id_is_reusable_after_ack() {
     let (mut subscriber, mut publisher) = pair(&node, 2).await;
     for qos in [1, 2] {
         for payload in [&b"first"[..], b"second"] {
-            publisher.exchange(PublishOut::new("t", payload, qos, 9).again()).await;
+            publisher.publish_packet(PublishOut::new("t", payload, qos, 9).duplicate()).await;
             assert_eq!(subscriber.receive().await.payload, payload, "QoS {qos}");
         }
     }
@@ -87,13 +87,13 @@ async fn unretained_message_leaves_the_retained_one() {
 }
 
 #[tokio::test]
-async fn the_payload_format_is_passed_on_as_it_was_given() {
+async fn payload_format_is_forwarded() {
     let node = node().await;
     let (mut subscriber, mut publisher) = pair(&node, 1).await;
     for format in [Some(0), Some(1), None] {
         let mut publish = PublishOut::new("t", b"x", 1, 9);
         publish.properties = format.map(|format| property_byte(0x01, format)).unwrap_or_default();
-        publisher.exchange(publish).await;
+        publisher.publish_packet(publish).await;
         let received = subscriber.receive().await.properties;
         assert_eq!(received.number(0x01), format.map(u32::from));
         assert_eq!(received.0.len(), usize::from(format.is_some()), "{received:?}");
@@ -102,15 +102,15 @@ async fn the_payload_format_is_passed_on_as_it_was_given() {
 
 #[tokio::test]
 async fn alias_above_maximum_is_refused() {
-    let node = Node::start(NodeOptions::alone("b1").set("mqtt.topic_alias_maximum", "5")).await;
-    let (mut publisher, connack) = Raw::connect_with_answer(node.mqtt(), &Connect::v5("publisher")).await;
+    let node = Node::start(NodeOptions::single("b1").set("mqtt.topic_alias_maximum", "5")).await;
+    let (mut publisher, connack) = Raw::connect_with_ack(node.mqtt(), &Connect::v5("publisher")).await;
     assert_eq!(connack.properties.number(0x22), Some(5), "Topic Alias Maximum");
     let mut subscriber = Raw::connect(node.mqtt(), &Connect::v5("subscriber")).await;
     subscriber.subscribe("t/#", 0).await;
     let topics: Vec<_> = (1..=5).map(|alias| (alias, format!("t/{alias}"))).collect();
     let aliased = |topic: &str, alias| {
         let mut publish = PublishOut::new(topic, b"", 0, 0);
-        publish.properties = property_two(0x23, alias);
+        publish.properties = property_u16(0x23, alias);
         publish.encode(V5)
     };
     for name_is_sent in [true, false] {
@@ -125,9 +125,9 @@ async fn alias_above_maximum_is_refused() {
 }
 
 #[tokio::test]
-async fn a_full_window_holds_back_nothing_but_qos_1_and_2() {
+async fn full_window_blocks_only_qos1_and_qos2() {
     let node = node().await;
-    let narrow = Connect::v5("subscriber").property(property_two(0x21, 1));
+    let narrow = Connect::v5("subscriber").property(property_u16(0x21, 1));
     let mut subscriber = Raw::connect(node.mqtt(), &narrow).await;
     subscriber.subscribe("t", 1).await;
     subscriber.subscribe("zero", 0).await;
@@ -135,7 +135,7 @@ async fn a_full_window_holds_back_nothing_but_qos_1_and_2() {
     publisher.publish("t", b"fills the window", 1).await;
     let first = subscriber.expect_publish().await;
     publisher.publish("zero", b"", 0).await;
-    publisher.fence().await;
+    publisher.ping().await;
     assert_eq!(subscriber.expect_publish().await.topic, "zero", "[MQTT-3.3.4-10]");
     assert_eq!(subscriber.subscribe("u", 2).await, 2, "[MQTT-4.9.0-3]");
     assert_eq!(subscriber.unsubscribe("u").await, [0]);
@@ -150,7 +150,7 @@ async fn a_full_window_holds_back_nothing_but_qos_1_and_2() {
 }
 
 #[tokio::test]
-async fn messages_of_a_client_keep_their_order_by_topic_and_qos() {
+async fn order_holds_per_topic_and_qos() {
     let node = node().await;
     let mut subscriber = Raw::connect(node.mqtt(), &Connect::v5("subscriber")).await;
     subscriber.subscribe("t/+", 2).await;
@@ -170,9 +170,9 @@ async fn messages_of_a_client_keep_their_order_by_topic_and_qos() {
 }
 
 #[tokio::test]
-async fn a_delivery_that_its_receiver_refuses_is_done_with() {
+async fn negative_ack_ends_the_delivery() {
     let node = node().await;
-    let connect = Connect::v5("subscriber").persistent().property(property_two(0x21, 1));
+    let connect = Connect::v5("subscriber").persistent().property(property_u16(0x21, 1));
     let mut subscriber = Raw::connect(node.mqtt(), &connect).await;
     subscriber.subscribe("t", 2).await;
     let mut publisher = Raw::connect(node.mqtt(), &Connect::v5("publisher")).await;
@@ -180,11 +180,11 @@ async fn a_delivery_that_its_receiver_refuses_is_done_with() {
         publisher.publish("t", b"refused", qos).await;
         publisher.publish("t", b"next", qos).await;
         let refused = subscriber.expect_publish().await;
-        subscriber.send(&refusing(first, refused.id)).await;
+        subscriber.send(&negative_ack(first, refused.id)).await;
         let next = subscriber.receive().await; // not a PUBREL, because the window of one is free again
         assert_eq!((next.text(), next.dup), ("next", false), "QoS {qos}");
     }
-    subscriber.abandon();
+    subscriber.abort();
     let mut subscriber = Raw::connect(node.mqtt(), &connect).await;
     subscriber.expect_silence().await; // [MQTT-4.4.0-2]
 }
@@ -199,19 +199,19 @@ async fn qos_2_delivery_has_four_steps() {
     publisher.publish("t", b"x", 2).await;
     let publish = subscriber.expect_publish().await;
     assert!(publish.id != 0 && !publish.dup && publish.qos == 2);
-    subscriber.abandon();
+    subscriber.abort();
     let mut subscriber = Raw::connect(node.mqtt(), &connect).await;
     let again = subscriber.expect_publish().await;
     assert_eq!((again.id, again.dup), (publish.id, true), "unacknowledged until PUBREC [MQTT-4.3.3-3]");
     subscriber.send(&packet::acknowledge(PUBREC, publish.id)).await;
     assert_eq!(subscriber.expect().await, Packet::Pubrel(publish.id, 0), "[MQTT-4.3.3-4]");
     for _ in 0..2 {
-        subscriber.abandon();
+        subscriber.abort();
         subscriber = Raw::connect(node.mqtt(), &connect).await;
         assert_eq!(subscriber.expect().await, Packet::Pubrel(publish.id, 0), "[MQTT-4.3.3-5, -6]");
     }
     subscriber.send(&packet::acknowledge(PUBCOMP, publish.id)).await;
     subscriber.expect_silence().await;
-    subscriber.abandon();
+    subscriber.abort();
     Raw::connect(node.mqtt(), &connect).await.expect_silence().await;
 }

@@ -9,11 +9,11 @@ use tests::read::Packet;
 const V5: Version = Version::V5;
 
 async fn node() -> Node {
-    Node::start(NodeOptions::alone("b1")).await
+    Node::start(NodeOptions::single("b1")).await
 }
 
 #[tokio::test]
-async fn filters_of_one_subscribe_are_as_if_each_came_alone() {
+async fn subscribe_handles_filters_in_sequence() {
     let node = node().await;
     let mut publisher = Raw::connect(node.mqtt(), &Connect::v5("publisher")).await;
     for topic in ["a", "b", "c"] {
@@ -36,7 +36,7 @@ async fn filters_of_one_subscribe_are_as_if_each_came_alone() {
 }
 
 #[tokio::test]
-async fn filters_of_one_unsubscribe_are_as_if_each_came_alone() {
+async fn unsubscribe_handles_filters_in_sequence() {
     let node = node().await;
     let mut client = Raw::connect(node.mqtt(), &Connect::v5("client")).await;
     for filter in ["a", "b", "c"] {
@@ -65,7 +65,7 @@ async fn unsubscribe_needs_the_identical_filter() {
 }
 
 #[tokio::test]
-async fn what_is_under_way_when_its_subscription_ends_is_completed() {
+async fn inflight_messages_complete_after_unsubscribe() {
     let node = node().await;
     let connect = Connect::v5("client").persistent();
     let mut client = Raw::connect(node.mqtt(), &connect).await;
@@ -78,7 +78,7 @@ async fn what_is_under_way_when_its_subscription_ends_is_completed() {
     publisher.publish("t", b"three", 2).await;
     client.send(&packet::acknowledge(0x50, two.id)).await;
     assert_eq!(client.expect().await, Packet::Pubrel(two.id, 0));
-    client.abandon();
+    client.abort();
     let mut client = Raw::connect(node.mqtt(), &connect).await;
     let again = client.receive().await;
     assert_eq!((again.text(), again.id, again.dup), ("one", one.id, true));
@@ -88,7 +88,7 @@ async fn what_is_under_way_when_its_subscription_ends_is_completed() {
 }
 
 #[tokio::test]
-async fn names_are_compared_as_they_are_and_come_as_they_were_sent() {
+async fn topics_are_not_normalized() {
     let node = node().await;
     let names = [
         "a/b",
@@ -127,8 +127,8 @@ async fn names_are_compared_as_they_are_and_come_as_they_were_sent() {
 }
 
 #[tokio::test]
-async fn a_topic_of_65535_bytes_is_taken_as_name_and_as_filter() {
-    let limits = NodeOptions::alone("b1").set("mqtt.max_topic_len", "65535").set("mqtt.max_subscription_len", "65535");
+async fn topic_of_65535_bytes_is_accepted() {
+    let limits = NodeOptions::single("b1").set("mqtt.max_topic_len", "65535").set("mqtt.max_subscription_len", "65535");
     let node = Node::start(limits).await;
     let longest = "x".repeat(65_535);
     let mut client = Raw::connect(node.mqtt(), &Connect::v5("client")).await;
@@ -192,7 +192,7 @@ async fn message_reaches_every_matching_session() {
 }
 
 /// Two members of one group. The first has received a message at this QoS, and not acknowledged it.
-async fn one_of_two_members_has_it(node: &Node, qos: u8) -> (Raw, u16, Raw) {
+async fn group_with_unacked_message(node: &Node, qos: u8) -> (Raw, u16, Raw) {
     let mut first = Raw::connect(node.mqtt(), &Connect::v5("first")).await;
     first.subscribe("$share/g/t", qos).await;
     let mut publisher = Raw::connect(node.mqtt(), &Connect::v5("publisher")).await;
@@ -204,10 +204,10 @@ async fn one_of_two_members_has_it(node: &Node, qos: u8) -> (Raw, u16, Raw) {
 }
 
 #[tokio::test]
-async fn what_a_member_refuses_goes_to_no_other_member() {
+async fn refused_shared_message_is_not_redelivered() {
     let node = node().await;
     for (qos, first_byte) in [(1, 0x40), (2, 0x50)] {
-        let (mut first, id, mut second) = one_of_two_members_has_it(&node, qos).await;
+        let (mut first, id, mut second) = group_with_unacked_message(&node, qos).await;
         first.send(&frame(first_byte, &[&id.to_be_bytes()[..], &[0x83]].concat())).await;
         first.expect_silence().await;
         first.disconnect().await;
@@ -217,9 +217,9 @@ async fn what_a_member_refuses_goes_to_no_other_member() {
 }
 
 #[tokio::test]
-async fn qos_2_of_ended_member_goes_to_nobody() {
+async fn qos2_of_ended_member_is_not_redelivered() {
     let node = node().await;
-    let (first, _, mut second) = one_of_two_members_has_it(&node, 2).await;
+    let (first, _, mut second) = group_with_unacked_message(&node, 2).await;
     first.disconnect().await; // expiry 0: the session ends with its connection
     second.publish("t", b"for who is left", 2).await;
     assert_eq!(second.receive().await.text(), "for who is left");

@@ -3,28 +3,27 @@
 
 use tests::cluster::Cluster;
 use tests::node::{Node, NodeOptions};
-use tests::packet::{Connect, Will, property_byte, property_four, property_text, user_property};
+use tests::packet::{Connect, Will, property_byte, property_text, property_u32, user_property};
 use tests::raw::Raw;
 use tests::read::Value;
 
-async fn watched(topic: &str) -> (Node, Raw) {
-    let node = Node::start(NodeOptions::alone("b1")).await;
+async fn node_with_watcher(topic: &str) -> (Node, Raw) {
+    let node = Node::start(NodeOptions::single("b1")).await;
     let mut watcher = Raw::connect(node.mqtt(), &Connect::v5("watcher")).await;
     watcher.subscribe(topic, 2).await;
     (node, watcher)
 }
 
 #[tokio::test]
-async fn a_will_comes_with_its_qos_and_its_properties_in_their_order() {
-    let (node, mut watcher) = watched("will").await;
+async fn will_keeps_qos_and_properties() {
+    let (node, mut watcher) = node_with_watcher("will").await;
     let pairs = [("b", "1"), ("a", "2"), ("b", "1"), ("b", "0")];
     for qos in 0..=2 {
         let mut will = Will { qos, ..Will::new("will", "gone") };
-        will.properties =
-            [property_byte(0x01, 1), property_four(0x02, 900), property_text(0x03, "text/plain")].concat();
+        will.properties = [property_byte(0x01, 1), property_u32(0x02, 900), property_text(0x03, "text/plain")].concat();
         will.properties.extend([property_text(0x08, "answer/here"), property_text(0x09, "correlation")].concat());
         will.properties.extend(pairs.iter().flat_map(|(name, value)| user_property(name, value)));
-        Raw::connect(node.mqtt(), &Connect::v5("mortal").will(will)).await.abandon();
+        Raw::connect(node.mqtt(), &Connect::v5("mortal").will(will)).await.abort();
         let received = watcher.receive().await;
         assert_eq!((received.text(), received.qos, received.retain), ("gone", qos, false));
         let properties = &received.properties;
@@ -38,11 +37,11 @@ async fn a_will_comes_with_its_qos_and_its_properties_in_their_order() {
 }
 
 #[tokio::test]
-async fn a_will_without_retain_leaves_what_is_retained_as_it_was() {
-    let (node, mut watcher) = watched("will").await;
+async fn unretained_will_keeps_the_retained_message() {
+    let (node, mut watcher) = node_with_watcher("will").await;
     watcher.publish_retained("will", b"before", 1).await;
     assert_eq!(watcher.receive().await.text(), "before");
-    Raw::connect(node.mqtt(), &Connect::v5("mortal").will(Will::new("will", "gone"))).await.abandon();
+    Raw::connect(node.mqtt(), &Connect::v5("mortal").will(Will::new("will", "gone"))).await.abort();
     assert_eq!(watcher.receive().await.text(), "gone");
     let mut late = Raw::connect(node.mqtt(), &Connect::v5("late")).await;
     late.subscribe("will", 1).await;
@@ -52,13 +51,13 @@ async fn a_will_without_retain_leaves_what_is_retained_as_it_was() {
 
 #[tokio::test]
 async fn will_belongs_to_its_connection() {
-    let (node, mut watcher) = watched("will").await;
+    let (node, mut watcher) = node_with_watcher("will").await;
     let without = Connect::v5("mortal").persistent();
-    Raw::connect(node.mqtt(), &without.clone().will(Will::new("will", "first"))).await.abandon();
+    Raw::connect(node.mqtt(), &without.clone().will(Will::new("will", "first"))).await.abort();
     assert_eq!(watcher.receive().await.text(), "first");
-    let (client, connack) = Raw::connect_with_answer(node.mqtt(), &without).await;
+    let (client, connack) = Raw::connect_with_ack(node.mqtt(), &without).await;
     assert!(connack.session_present);
-    client.abandon();
+    client.abort();
     // This connection finds an offline session. So the previous connection has ended, and a will would have arrived by
     // now.
     Raw::connect(node.mqtt(), &without).await.disconnect().await;
@@ -67,7 +66,7 @@ async fn will_belongs_to_its_connection() {
 
 #[tokio::test]
 async fn keep_alive_timeout_sends_the_will() {
-    let (node, mut watcher) = watched("will").await;
+    let (node, mut watcher) = node_with_watcher("will").await;
     let connect = Connect::v5("silent").keep_alive(1).will(Will::new("will", "silent"));
     let mut client = Raw::connect(node.mqtt(), &connect).await;
     assert_eq!(client.expect_close().await, Some(0x8d), "[MQTT-3.1.2-22]");
@@ -85,12 +84,12 @@ async fn stopping_node_sends_due_wills() {
     watcher.subscribe("will/#", 1).await;
     let delayed = |name: &str| {
         let mut will = Will::new(&format!("will/{name}"), "gone");
-        will.properties = property_four(0x18, 600);
+        will.properties = property_u32(0x18, 600);
         Connect::v5(name).persistent().will(will)
     };
     let _here = Raw::connect(cluster.nodes[0].mqtt(), &delayed("here")).await;
     let away = Raw::connect(cluster.nodes[0].mqtt(), &delayed("away")).await;
-    away.abandon();
+    away.abort();
     watcher.expect_silence().await;
     let status = cluster.nodes[0].terminate().await;
     assert!(status.success(), "{status}");

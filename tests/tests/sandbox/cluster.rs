@@ -5,9 +5,9 @@ use std::time::Duration;
 use tests::packet::{Connect, PublishOut, Version};
 use tests::raw::Raw;
 use tests::read::Packet;
-use tests::sandbox::Step::{Abandon, Connect as Connects, Expect, ExpectNothing, Publish, Subscribe, Unsubscribe};
+use tests::sandbox::Step::{Abort, Connect as Connects, Expect, ExpectNothing, Publish, Subscribe, Unsubscribe};
 use tests::sandbox::{Sandbox, play};
-use tests::wait::{SOON, eventually};
+use tests::wait::{MAX_WAIT, eventually};
 
 use crate::owners::{ON_DISK, wait_for_replicas};
 
@@ -53,7 +53,7 @@ async fn reconnect_to_another_node_closes_old_connection() {
             Subscribe("stays", "a", 1),
             Publish("other", "a", "once", 1),
             Expect("stays", "a", "once"),
-            Abandon("other"),
+            Abort("other"),
         ],
     )
     .await;
@@ -94,8 +94,8 @@ async fn short_partition_only_delays_messages() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn both_sides_serve_in_a_partition_and_merge_after_it() {
     let sandbox = Sandbox::start(2).await;
-    let mut near = Raw::connect(sandbox.nodes[0].mqtt, &Connect::v5("near")).await.patient(SOON * 3);
-    let mut far = Raw::connect(sandbox.nodes[1].mqtt, &Connect::v5("far")).await.patient(SOON * 3);
+    let mut near = Raw::connect(sandbox.nodes[0].mqtt, &Connect::v5("near")).await.timeout(MAX_WAIT * 3);
+    let mut far = Raw::connect(sandbox.nodes[1].mqtt, &Connect::v5("far")).await.timeout(MAX_WAIT * 3);
     near.subscribe("t/+", 1).await;
     far.subscribe("t/+", 1).await;
     sandbox.cut();
@@ -105,11 +105,11 @@ async fn both_sides_serve_in_a_partition_and_merge_after_it() {
     assert_eq!(far.receive().await.topic, "t/far");
     sandbox.heal();
     let mut round = 0;
-    eventually(SOON, "a message of one side reaches the other", async || {
+    eventually(MAX_WAIT, "a message of one side reaches the other", async || {
         round += 1;
         near.publish("t/near", format!("healed {round}").as_bytes(), 1).await;
         let _own = near.receive().await;
-        let seen = far.fence().await;
+        let seen = far.ping().await;
         if seen.is_empty() { Err(format!("round {round}: nothing yet")) } else { Ok(()) }
     })
     .await;

@@ -7,7 +7,7 @@ use tests::ctl::Ctl;
 use tests::packet::Connect;
 use tests::raw::Raw;
 use tests::sandbox::Sandbox;
-use tests::wait::{SOON, all_of, eventually};
+use tests::wait::{MAX_WAIT, eventually, spawn_all};
 
 const MEMORY: &[&str] = &["persistence.backend=memory"];
 /// Shorter than the timeout of a takeover, for which a blocked CONNECT would wait.
@@ -16,16 +16,16 @@ const DEADLINE: Duration = Duration::from_secs(9);
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn trap_10_unreachable_owner_blocks_no_connect() {
     let sandbox = Sandbox::start_with(2, MEMORY).await;
-    let mut stale = sandbox.begin(0, "panel").await;
+    let mut stale = sandbox.new_session(0, "panel").await;
     stale.subscribe("t", 1).await;
     sandbox.cut();
     let begun = Instant::now();
-    let mut panel = sandbox.begin(1, "panel").await;
+    let mut panel = sandbox.new_session(1, "panel").await;
     assert!(begun.elapsed() < DEADLINE, "a CONNECT took {:?}", begun.elapsed());
     panel.subscribe("t", 1).await;
     sandbox.heal();
     assert_eq!(stale.expect_close().await, Some(0x8e));
-    let mut pump = Raw::connect(sandbox.nodes[0].mqtt, &Connect::v5("pump")).await.patient(SOON * 3);
+    let mut pump = Raw::connect(sandbox.nodes[0].mqtt, &Connect::v5("pump")).await.timeout(MAX_WAIT * 3);
     pump.publish("t", b"after the heal", 1).await;
     assert_eq!(panel.receive().await.text(), "after the heal");
     panel.expect_silence().await;
@@ -35,7 +35,7 @@ async fn trap_10_unreachable_owner_blocks_no_connect() {
 async fn dead_owner_blocks_no_connect() {
     let mut sandbox = Sandbox::start_with(3, MEMORY).await;
     for number in 0..20 {
-        sandbox.begin(2, &format!("panel-{number}")).await.abandon();
+        sandbox.new_session(2, &format!("panel-{number}")).await.abort();
     }
     sandbox.nodes[2].kill();
     let begun = Instant::now();
@@ -43,10 +43,10 @@ async fn dead_owner_blocks_no_connect() {
         let address = sandbox.nodes[number % 2].mqtt;
         async move {
             let connect = Connect::v5(&format!("panel-{number}")).persistent();
-            Raw::connect_with_answer(address, &connect).await.1
+            Raw::connect_with_ack(address, &connect).await.1
         }
     };
-    for answer in all_of((0..20).map(reconnect)).await {
+    for answer in spawn_all((0..20).map(reconnect)).await {
         assert_eq!(answer.code, 0);
     }
     assert!(begun.elapsed() < DEADLINE, "20 CONNECTs took {:?}", begun.elapsed());
@@ -57,23 +57,23 @@ async fn ended_session_leaves_no_registrar_row() {
     let sandbox = Sandbox::start_with(3, MEMORY).await;
     let ids: Vec<String> = (0..12).map(|number| format!("panel-{number}")).collect();
     for id in &ids {
-        sandbox.begin(0, id).await.abandon();
+        sandbox.new_session(0, id).await.abort();
     }
     // The third node is the registrar of some sessions, and does not hear that they moved to the second.
     sandbox.cut_between(1, 2);
     let address = sandbox.nodes[1].mqtt;
     let last = |id: String| async move {
-        let (mut client, connack) = Raw::connect_with_answer(address, &Connect::v5(&id).persistent()).await;
+        let (mut client, connack) = Raw::connect_with_ack(address, &Connect::v5(&id).persistent()).await;
         client.send(&[0xe0, 7, 0, 5, 0x11, 0, 0, 0, 0]).await; // DISCONNECT that ends the session now
         client.expect_close().await;
         connack.session_present
     };
-    assert_eq!(all_of(ids.into_iter().map(last)).await, [true; 12]);
+    assert_eq!(spawn_all(ids.into_iter().map(last)).await, [true; 12]);
     sandbox.heal();
-    eventually(SOON, "no registrar has a claim left", async || {
+    eventually(MAX_WAIT, "no registrar has a claim left", async || {
         let mut rows = Vec::new();
         for (number, node) in sandbox.nodes.iter().enumerate() {
-            let ctl = Ctl::at(&format!("unix:{}", node.admin().display()));
+            let ctl = Ctl::new(&format!("unix:{}", node.admin().display()));
             let stats = ctl.run(&["broker", "stats", "--node", &format!("s{number}")]).await.json;
             rows.push(stats["cluster.claims.count"].as_u64());
         }
@@ -87,24 +87,24 @@ async fn ended_session_leaves_no_registrar_row() {
 async fn trap_5_a_registrar_that_died_a_moment_ago_loses_no_session() {
     let mut sandbox = Sandbox::start_with(3, MEMORY).await;
     for number in 0..20 {
-        sandbox.begin(0, &format!("c-{number}")).await.abandon();
+        sandbox.new_session(0, &format!("c-{number}")).await.abort();
     }
     sandbox.nodes[2].kill();
     let address = sandbox.nodes[1].mqtt;
     let reconnect = |number: usize| async move {
         let connect = Connect::v5(&format!("c-{number}")).persistent();
-        Raw::connect_with_answer(address, &connect).await.1.session_present
+        Raw::connect_with_ack(address, &connect).await.1.session_present
     };
-    let present = all_of((0..20).map(reconnect)).await;
+    let present = spawn_all((0..20).map(reconnect)).await;
     assert_eq!(present.iter().filter(|is_present| **is_present).count(), 20, "{present:?}");
 }
 
 pub(crate) const ON_DISK: &[&str] = &["persistence.backend=disk", "persistence.copies=1"];
 
 pub(crate) async fn wait_for_replicas(sandbox: &Sandbox) {
-    eventually(SOON * 3, "each node has a replica", async || {
+    eventually(MAX_WAIT * 3, "each node has a replica", async || {
         for (number, node) in sandbox.nodes.iter().enumerate() {
-            let ctl = Ctl::at(&format!("unix:{}", node.admin().display()));
+            let ctl = Ctl::new(&format!("unix:{}", node.admin().display()));
             let stats = ctl.run(&["broker", "stats", "--node", &format!("s{number}")]).await.json;
             if stats["store.copies"] != 1 {
                 return Err(format!("s{number}: {}", stats["store.copies"]));
@@ -121,31 +121,31 @@ async fn outdated_sessions_of_a_returned_node_are_not_resumed() {
     let mut sandbox = Sandbox::start_with(3, ON_DISK).await;
     let ids: Vec<String> = (0..12).map(|number| format!("c-{number}")).collect();
     for id in &ids {
-        let mut client = sandbox.begin(2, id).await;
+        let mut client = sandbox.new_session(2, id).await;
         client.subscribe(id, 1).await;
-        client.abandon();
+        client.abort();
     }
     wait_for_replicas(&sandbox).await;
     sandbox.kill(2);
     let resumed = |address: SocketAddr, id: &String| {
         let connect = Connect::v5(id).persistent();
-        async move { Raw::connect_with_answer(address, &connect).await.0 }
+        async move { Raw::connect_with_ack(address, &connect).await.0 }
     };
     let address = sandbox.nodes[0].mqtt;
-    let clients = all_of(ids.iter().map(|id| resumed(address, id))).await;
-    let mut pump = Raw::connect(sandbox.nodes[1].mqtt, &Connect::v5("pump")).await.patient(SOON * 3);
+    let clients = spawn_all(ids.iter().map(|id| resumed(address, id))).await;
+    let mut pump = Raw::connect(sandbox.nodes[1].mqtt, &Connect::v5("pump")).await.timeout(MAX_WAIT * 3);
     for (id, mut client) in ids.iter().zip(clients) {
         pump.publish(id, b"seen", 1).await;
         assert_eq!(client.receive().await.text(), "seen");
         client.publish("fence", b"", 1).await; // its acknowledgement is stored by then
-        client.abandon();
+        client.abort();
         pump.publish(id, b"later", 1).await;
     }
     sandbox.restart_with_disk(2).await;
     wait_for_replicas(&sandbox).await;
     sandbox.kill(0);
     let address = sandbox.nodes[1].mqtt;
-    for mut client in all_of(ids.iter().map(|id| resumed(address, id))).await {
+    for mut client in spawn_all(ids.iter().map(|id| resumed(address, id))).await {
         assert_eq!(client.receive().await.text(), "later");
     }
 }
@@ -156,15 +156,15 @@ async fn sessions_that_a_pair_has_imported_in_a_partition_survive_later_failures
     let mut sandbox = Sandbox::start_with(2, &[ON_DISK, &["cluster.pair_timeout=5s"]].concat()).await;
     let ids = ["first", "second"];
     for (node, id) in ids.into_iter().enumerate() {
-        let mut client = sandbox.begin(node, id).await;
+        let mut client = sandbox.new_session(node, id).await;
         client.subscribe(id, 1).await;
-        client.abandon();
+        client.abort();
     }
     wait_for_replicas(&sandbox).await;
     sandbox.cut_between(0, 1);
     for (node, id) in ids.into_iter().rev().enumerate() {
         let mut pump =
-            Raw::connect(sandbox.nodes[node].mqtt, &Connect::v5(&format!("pump{node}"))).await.patient(SOON * 3);
+            Raw::connect(sandbox.nodes[node].mqtt, &Connect::v5(&format!("pump{node}"))).await.timeout(MAX_WAIT * 3);
         pump.publish(id, b"meanwhile", 1).await;
     }
     sandbox.heal();
@@ -175,6 +175,6 @@ async fn sessions_that_a_pair_has_imported_in_a_partition_survive_later_failures
         wait_for_replicas(&sandbox).await;
     }
     for id in ids {
-        assert_eq!(sandbox.take_up(0, id).await.receive().await.text(), "meanwhile");
+        assert_eq!(sandbox.resume_session(0, id).await.receive().await.text(), "meanwhile");
     }
 }

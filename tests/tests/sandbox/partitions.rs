@@ -9,12 +9,12 @@ use tests::admin::Admin;
 use tests::packet::{Connect, PublishOut, Version};
 use tests::raw::Raw;
 use tests::sandbox::Sandbox;
-use tests::wait::{SOON, eventually};
+use tests::wait::{MAX_WAIT, eventually};
 
 async fn wait_for_member_state(sandbox: &Sandbox, node: usize, peer: &str, state: &str) {
     let mut admin = Admin::connect(&sandbox.nodes[node].admin()).await.unwrap();
-    eventually(SOON, &format!("s{node} sees {peer} as {state}"), async || {
-        let answers = admin.ask(Question::Members(Nothing {})).await?;
+    eventually(MAX_WAIT, &format!("s{node} sees {peer} as {state}"), async || {
+        let answers = admin.query(Question::Members(Nothing {})).await?;
         let Some(Answer::Members(list)) = answers.first() else { return Err(format!("{answers:?}")) };
         let is_seen = list.members.iter().any(|member| member.name == peer && member.state == state);
         is_seen.then_some(()).ok_or_else(|| format!("{list:?}"))
@@ -25,21 +25,21 @@ async fn wait_for_member_state(sandbox: &Sandbox, node: usize, peer: &str, state
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
 async fn isolated_node_refuses_messages_until_all_its_links_are_back() {
     let sandbox = Sandbox::start_with(3, &["persistence.copies=1"]).await;
-    let mut device = sandbox.begin(1, "device").await;
+    let mut device = sandbox.new_session(1, "device").await;
     device.subscribe("orders", 1).await;
     sandbox.isolate(0);
     for (node, peer) in [(0, "s1"), (0, "s2"), (1, "s0"), (2, "s0")] {
         wait_for_member_state(&sandbox, node, peer, "down").await;
     }
-    device.abandon();
-    let mut device = sandbox.take_up(2, "device").await;
+    device.abort();
+    let mut device = sandbox.resume_session(2, "device").await;
     let mut office = Raw::connect(sandbox.nodes[0].mqtt, &Connect::v5("office")).await;
     assert_eq!(office.try_publish("orders", b"refused").await, 0x83);
 
     sandbox.heal_between(0, 1);
     assert_eq!(office.expect_close().await, Some(0x89), "s0 learns that it is fenced");
     sandbox.heal();
-    let mut office = eventually(SOON, "s0 serves again", async || {
+    let mut office = eventually(MAX_WAIT, "s0 serves again", async || {
         let (client, answer) = Raw::try_connect(sandbox.nodes[0].mqtt, &Connect::v5("office").persistent()).await;
         if answer.code == 0 { Ok(client) } else { Err(answer.code.to_string()) }
     })
@@ -62,10 +62,10 @@ async fn newer_session_wins_before_all_links_are_open_again() {
 async fn newer_session_wins(settings: &[&str], state_while_isolated: &str) {
     let sandbox = &Sandbox::start_with(3, settings).await;
     let ids: Vec<String> = (0..12).map(|number| format!("device-{number}")).collect();
-    let mut observer = Raw::connect(sandbox.nodes[1].mqtt, &Connect::v5("witness")).await.patient(SOON);
+    let mut observer = Raw::connect(sandbox.nodes[1].mqtt, &Connect::v5("witness")).await.timeout(MAX_WAIT);
     observer.subscribe("healed", 1).await;
     for id in &ids {
-        sandbox.begin(0, id).await.abandon();
+        sandbox.new_session(0, id).await.abort();
     }
     sandbox.isolate(0);
     for (node, peer) in [(0, "s1"), (0, "s2"), (1, "s0"), (2, "s0")] {
@@ -73,11 +73,11 @@ async fn newer_session_wins(settings: &[&str], state_while_isolated: &str) {
     }
     let mut devices = Vec::new();
     for id in &ids {
-        devices.push(sandbox.begin(2, id).await);
+        devices.push(sandbox.new_session(2, id).await);
     }
     sandbox.heal_between(0, 1);
     wait_for_member_state(sandbox, 1, "s0", "up").await;
-    let mut pump = Raw::connect(sandbox.nodes[0].mqtt, &Connect::v5("pump")).await.patient(SOON);
+    let mut pump = Raw::connect(sandbox.nodes[0].mqtt, &Connect::v5("pump")).await.timeout(MAX_WAIT);
 
     // Unless gossip has reported s2 dead by now, s0 floods it too, and the PUBACK waits for `down_after`.
     pump.send(&PublishOut::new("healed", b"", 1, 1).encode(Version::V5)).await;
@@ -86,16 +86,16 @@ async fn newer_session_wins(settings: &[&str], state_while_isolated: &str) {
     for device in &mut devices {
         device.subscribe("orders", 1).await;
     }
-    devices.into_iter().for_each(Raw::abandon);
+    devices.into_iter().for_each(Raw::abort);
     observer.publish("orders", b"for the newer session", 1).await;
     for id in &ids {
-        assert_eq!(sandbox.take_up(1, id).await.receive().await.text(), "for the newer session", "{id}");
+        assert_eq!(sandbox.resume_session(1, id).await.receive().await.text(), "for the newer session", "{id}");
     }
 }
 
 async fn moved_in_partition(sandbox: &Sandbox, node: usize) -> u64 {
     let mut admin = Admin::connect(&sandbox.nodes[node].admin()).await.unwrap();
-    let answers = admin.ask(Question::Metrics(Nothing {})).await.unwrap();
+    let answers = admin.query(Question::Metrics(Nothing {})).await.unwrap();
     let Some(Answer::Numbers(list)) = answers.first() else { panic!("{answers:?}") };
     list.numbers.iter().find(|number| number.name == "session.moved_in_partition").unwrap().value
 }
@@ -105,9 +105,9 @@ async fn move_waits_for_messages_behind_a_briefly_failed_link() {
     /// Longer than one request for the last messages of a session.
     const PARTITION_TIME: Duration = Duration::from_millis(1500);
     let sandbox = Sandbox::start(3).await;
-    let mut device = sandbox.begin(1, "device").await;
+    let mut device = sandbox.new_session(1, "device").await;
     device.subscribe("orders", 1).await;
-    device.abandon();
+    device.abort();
     let mut observer = Raw::connect(sandbox.nodes[0].mqtt, &Connect::v5("witness")).await;
     observer.subscribe("orders", 0).await;
     let mut office = Raw::connect(sandbox.nodes[0].mqtt, &Connect::v5("office")).await;
@@ -119,7 +119,7 @@ async fn move_waits_for_messages_behind_a_briefly_failed_link() {
             tokio::time::sleep(PARTITION_TIME).await; // the length of the partition matters
             sandbox.heal();
         };
-        tokio::join!(sandbox.take_up(2, "device"), heal).0
+        tokio::join!(sandbox.resume_session(2, "device"), heal).0
     };
     let (mut device, ()) = tokio::join!(moving, office.publish("orders", b"behind the link", 1));
     office.publish("orders", b"later", 1).await;
@@ -146,17 +146,17 @@ async fn session_that_moves_behind_a_broken_link_loses_nothing() {
 /// The publisher is on s0, which loses its links to `peers`. The session begins on s1.
 async fn move_during_partition(peers: &[usize], moves: &[usize]) {
     let sandbox = Sandbox::start(3).await;
-    let mut device = sandbox.begin(1, "device").await;
+    let mut device = sandbox.new_session(1, "device").await;
     device.subscribe("orders", 1).await;
-    let mut office = Raw::connect(sandbox.nodes[0].mqtt, &Connect::v5("office")).await.patient(SOON);
+    let mut office = Raw::connect(sandbox.nodes[0].mqtt, &Connect::v5("office")).await.timeout(MAX_WAIT);
     peers.iter().for_each(|node| sandbox.cut_between(0, *node));
     office.publish("orders", b"0", 1).await;
     for node in peers {
         wait_for_member_state(&sandbox, *node, "s0", "down").await;
     }
     for (number, node) in (1..).zip(moves) {
-        device.abandon();
-        device = sandbox.take_up(*node, "device").await.patient(SOON);
+        device.abort();
+        device = sandbox.resume_session(*node, "device").await.timeout(MAX_WAIT);
         office.publish("orders", format!("{number}").as_bytes(), 1).await;
     }
     assert_eq!(moved_in_partition(&sandbox, 1).await, u64::from(peers.contains(&1)));

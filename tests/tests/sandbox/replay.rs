@@ -3,7 +3,7 @@
 use tests::packet::{Connect, PublishOut, Version};
 use tests::raw::Raw;
 use tests::sandbox::Sandbox;
-use tests::wait::SOON;
+use tests::wait::MAX_WAIT;
 
 use crate::owners::{ON_DISK, wait_for_replicas};
 
@@ -14,11 +14,11 @@ async fn replayed_to_new_subscription(qos: u8) -> Vec<String> {
     let mut sandbox = Sandbox::start_with(2, &[ON_DISK, &timeouts].concat()).await;
     // In this order, nodes 1 and 2 both have their replica on node 0. So neither needs the other for a commit.
     wait_for_replicas(&sandbox).await;
-    sandbox.join().await;
+    sandbox.add_node().await;
     wait_for_replicas(&sandbox).await;
-    let (mut early, mut late) = (sandbox.begin(1, "early").await, sandbox.begin(1, "late").await);
+    let (mut early, mut late) = (sandbox.new_session(1, "early").await, sandbox.new_session(1, "late").await);
     early.subscribe("t", qos).await;
-    let mut publisher = Raw::connect(sandbox.nodes[2].mqtt, &Connect::v5("publisher")).await.patient(SOON * 3);
+    let mut publisher = Raw::connect(sandbox.nodes[2].mqtt, &Connect::v5("publisher")).await.timeout(MAX_WAIT * 3);
     let publish = |text: &str, id| PublishOut::new("t", text.as_bytes(), qos, id).encode(Version::V5);
     sandbox.silence(1, 2);
     publisher.send(&publish("first", 1)).await;
@@ -29,7 +29,7 @@ async fn replayed_to_new_subscription(qos: u8) -> Vec<String> {
     late.subscribe("t", qos).await; // the replica has its acknowledgement by then
     sandbox.kill(1);
 
-    let mut late = sandbox.take_up(0, "late").await;
+    let mut late = sandbox.resume_session(0, "late").await;
     publisher.send(&publish("end", 3)).await;
     let mut texts = Vec::new();
     loop {

@@ -7,7 +7,7 @@ use tests::packet::Connect;
 use tests::raw::Raw;
 use tests::read::{Packet, Publish};
 use tests::sandbox::Sandbox;
-use tests::wait::{SOON, eventually};
+use tests::wait::{MAX_WAIT, eventually};
 
 async fn client(sandbox: &Sandbox, node: usize, id: &str) -> Raw {
     Raw::connect(sandbox.nodes[node].mqtt, &Connect::v5(id)).await
@@ -23,7 +23,7 @@ async fn member(sandbox: &Sandbox, node: usize, id: &str, filter: &str, qos: u8)
 async fn drain(client: &mut Raw) -> Vec<String> {
     let mut got = Vec::new();
     loop {
-        let publications: Vec<Publish> = client.fence().await.into_iter().filter_map(publication).collect();
+        let publications: Vec<Publish> = client.ping().await.into_iter().filter_map(publication).collect();
         if publications.is_empty() {
             return got;
         }
@@ -74,7 +74,7 @@ async fn each_group_gets_each_of_1000_messages_once() {
     let publishing = publish_from_all(&sandbox, numbers, 1);
     let reading = async {
         let (mut by_worker, mut by_audit, mut by_plain) = (vec![Vec::new(); 4], Vec::new(), Vec::new());
-        eventually(3 * SOON, "all subscribers have their messages", async || {
+        eventually(3 * MAX_WAIT, "all subscribers have their messages", async || {
             for (worker, got) in workers.iter_mut().zip(&mut by_worker) {
                 got.append(&mut drain(worker).await);
             }
@@ -104,11 +104,11 @@ async fn unacked_messages_go_to_a_remote_member() {
     publish_from_all(&sandbox, 0..300, 1).await;
     let taken = leaver.expect_publish().await;
     leaver.complete(&taken).await;
-    leaver.fence().await; // the acknowledgement has arrived
+    leaver.ping().await; // the acknowledgement has arrived
     let mut other = member(&sandbox, 2, "other", "$share/workers/jobs/+", 1).await;
-    leaver.abandon();
+    leaver.abort();
     let mut got = Vec::new();
-    eventually(SOON, "the other member has the rest", async || {
+    eventually(MAX_WAIT, "the other member has the rest", async || {
         got.append(&mut drain(&mut other).await);
         if got.len() >= 299 { Ok(()) } else { Err(got.len().to_string()) }
     })
@@ -156,7 +156,7 @@ async fn node_stop_loses_no_group_message() {
         }
     }
     stopping.unwrap().await.unwrap();
-    eventually(SOON, "every message has reached a member", async || {
+    eventually(MAX_WAIT, "every message has reached a member", async || {
         got.append(&mut drain(&mut survivor).await);
         let missing: Vec<u32> = (0..300).filter(|number| !got.contains(&number.to_string())).collect();
         if missing.is_empty() { Ok(()) } else { Err(format!("{missing:?}")) }
@@ -166,10 +166,10 @@ async fn node_stop_loses_no_group_message() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn group_waits_for_the_members_of_a_stopped_node_with_a_shared_store() {
-    let mut sandbox = Sandbox::start_sharing(3, &[]).await;
+    let mut sandbox = Sandbox::start_shared(3, &[]).await;
     let connect = Connect::v5("worker").persistent();
     Raw::connect(sandbox.nodes[2].mqtt, &connect).await.subscribe("$share/workers/jobs/+", 1).await;
-    let mut publisher = client(&sandbox, 0, "publisher").await.patient(6 * SOON);
+    let mut publisher = client(&sandbox, 0, "publisher").await.timeout(6 * MAX_WAIT);
     let node = sandbox.nodes.pop();
     tokio::task::spawn_blocking(move || drop(node)).await.unwrap();
     // The other nodes take over the session only when the heartbeat of its node has ended.
@@ -177,7 +177,7 @@ async fn group_waits_for_the_members_of_a_stopped_node_with_a_shared_store() {
         publisher.publish("jobs/1", number.to_string().as_bytes(), 1).await;
     }
     let (mut worker, mut got) = (Raw::connect(sandbox.nodes[1].mqtt, &connect).await, Vec::new());
-    eventually(SOON, "the worker has every job", async || {
+    eventually(MAX_WAIT, "the worker has every job", async || {
         got.append(&mut drain(&mut worker).await);
         if tally(&got).len() == 100 { Ok(()) } else { Err(format!("{got:?}")) }
     })
@@ -254,9 +254,9 @@ async fn only_member_gets_every_job_while_it_changes_nodes() {
     for (one, other) in [(0, 1), (1, 2), (0, 2)] {
         sandbox.slow_down(one, other, std::time::Duration::from_millis(5));
     }
-    let mut worker = sandbox.begin(0, "worker").await;
+    let mut worker = sandbox.new_session(0, "worker").await;
     worker.subscribe("$share/g/jobs", 1).await;
-    let begin = async |node| sandbox.begin(node, &format!("office{node}")).await;
+    let begin = async |node| sandbox.new_session(node, &format!("office{node}")).await;
     let (mut one, mut two, mut three) = (begin(0).await, begin(1).await, begin(2).await);
     let stop = tokio_util::sync::CancellationToken::new();
     let stopped = stop.clone();
@@ -274,13 +274,13 @@ async fn only_member_gets_every_job_while_it_changes_nodes() {
     });
     // The worker acknowledges nothing while it moves, so its last connection gets every job.
     for number in 1..=MOVES {
-        worker.abandon();
-        worker = sandbox.take_up(number % 3, "worker").await;
+        worker.abort();
+        worker = sandbox.resume_session(number % 3, "worker").await;
     }
     stop.cancel();
     let mut due = publishing.await.unwrap();
     while !due.is_empty() {
-        let job = tokio::time::timeout(SOON, worker.receive()).await;
+        let job = tokio::time::timeout(MAX_WAIT, worker.receive()).await;
         due.remove(job.unwrap_or_else(|_| panic!("these jobs did not arrive: {due:?}")).text());
     }
 }

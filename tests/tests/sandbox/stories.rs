@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use guarantees::Violation;
-use tests::seed::Seeded;
+use tests::seed::Rng;
 use tests::stories::{FaultLevel, Setup, Story, StoryRunner, generate, replay, shrink};
 
 /// The number of nodes in each cluster. The clusters share the seeds.
@@ -37,7 +37,7 @@ async fn random_stories_keep_all_guarantees_with_presence() {
 
 async fn random_stories(setup: Setup) {
     let count = std::env::var("BROKERD_HISTORIES").map_or(6, |count| count.parse().expect("a number"));
-    let first = Seeded::announce("stories").first();
+    let first = Rng::from_env("stories").seed();
     let playing = CLUSTER_SIZES.iter().enumerate().map(|(place, nodes)| {
         let seeds = (0..count).filter(move |number| number % CLUSTER_SIZES.len() as u64 == place as u64);
         tokio::spawn(play_all(*nodes, seeds.map(move |number| first.wrapping_add(number)).collect(), setup))

@@ -8,14 +8,14 @@ use tests::packet::{self, Connect, PublishOut, Version};
 use tests::raw::Raw;
 use tests::read::Packet;
 use tests::sandbox::Sandbox;
-use tests::wait::{SOON, all_of, eventually, soon};
+use tests::wait::{MAX_WAIT, eventually, soon, spawn_all};
 
 const MEMORY: &[&str] = &["persistence.backend=memory"];
 const DISK: &[&str] = &["persistence.backend=disk"];
 
 async fn session_moves_completely(settings: &[&str], is_live: bool) {
     let sandbox = Sandbox::start_with(2, settings).await;
-    let mut panel = sandbox.begin(0, "panel").await;
+    let mut panel = sandbox.new_session(0, "panel").await;
     panel.subscribe("t/#", 2).await;
     let mut pump = Raw::connect(sandbox.nodes[1].mqtt, &Connect::v5("pump")).await;
     pump.publish("t/1", b"acknowledged", 1).await;
@@ -25,11 +25,11 @@ async fn session_moves_completely(settings: &[&str], is_live: bool) {
     assert!(!sent.dup);
     let mut before = Some(panel);
     if !is_live {
-        before.take().unwrap().abandon();
+        before.take().unwrap().abort();
         pump.publish("t/1", b"queued", 1).await;
         pump.publish("t/2", b"once", 2).await;
     }
-    let mut panel = sandbox.take_up(1, "panel").await;
+    let mut panel = sandbox.resume_session(1, "panel").await;
     if let Some(mut before) = before {
         assert_eq!(before.expect_close().await, Some(0x8e), "the old connection is taken over");
     }
@@ -46,9 +46,9 @@ async fn session_moves_completely(settings: &[&str], is_live: bool) {
     assert_eq!(panel.receive().await.text(), "from where it was");
     panel.expect_silence().await;
     // Now back to the first node.
-    panel.abandon();
+    panel.abort();
     near.publish("t/1", b"meanwhile", 1).await;
-    let mut panel = sandbox.take_up(0, "panel").await;
+    let mut panel = sandbox.resume_session(0, "panel").await;
     assert_eq!(panel.receive().await.text(), "meanwhile");
     panel.expect_silence().await;
 }
@@ -62,12 +62,12 @@ async fn an_offline_session_in_memory_follows_its_client() {
 async fn delayed_message_respects_no_local_elsewhere() {
     const NO_LOCAL: u8 = 1 << 2;
     let sandbox = Sandbox::start_with(2, MEMORY).await;
-    let mut panel = sandbox.begin(0, "panel").await;
+    let mut panel = sandbox.new_session(0, "panel").await;
     panel.subscribe("t/#", 1 | NO_LOCAL).await;
     panel.publish("$delayed/2/t/own", b"", 1).await;
-    panel.abandon();
-    let mut panel = sandbox.take_up(1, "panel").await;
-    let mut pump = Raw::connect(sandbox.nodes[1].mqtt, &Connect::v5("pump")).await.patient(SOON * 3);
+    panel.abort();
+    let mut panel = sandbox.resume_session(1, "panel").await;
+    let mut pump = Raw::connect(sandbox.nodes[1].mqtt, &Connect::v5("pump")).await.timeout(MAX_WAIT * 3);
     pump.subscribe("t/own", 1 | NO_LOCAL).await;
     assert_eq!(pump.receive().await.topic, "t/own", "other clients get it");
     pump.publish("t/next", b"", 1).await;
@@ -93,15 +93,15 @@ async fn a_live_session_on_disk_follows_its_client() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_session_with_many_long_subscriptions_follows_its_client() {
     let sandbox = Sandbox::start_with(2, DISK).await;
-    let mut panel = sandbox.begin(0, "panel").await;
+    let mut panel = sandbox.new_session(0, "panel").await;
     for number in 0..10 {
         panel.subscribe(&format!("{number}/{}", "x".repeat(60_000)), 1).await;
     }
     panel.subscribe("t", 1).await;
-    panel.abandon();
+    panel.abort();
     let mut pump = Raw::connect(sandbox.nodes[0].mqtt, &Connect::v5("pump")).await;
     pump.publish("t", b"queued", 1).await;
-    let mut panel = sandbox.take_up(1, "panel").await;
+    let mut panel = sandbox.resume_session(1, "panel").await;
     assert_eq!(panel.receive().await.text(), "queued");
     pump.publish(&format!("9/{}", "x".repeat(60_000)), b"live", 1).await;
     assert_eq!(panel.receive().await.text(), "live");
@@ -112,11 +112,11 @@ async fn a_session_with_many_long_subscriptions_follows_its_client() {
 pub(crate) async fn chase(sandbox: &Sandbox) -> Raw {
     const COUNT: u32 = 600;
     const WINDOW: usize = 20;
-    let mut panel = sandbox.begin(0, "panel").await;
+    let mut panel = sandbox.new_session(0, "panel").await;
     panel.subscribe("t", 1).await;
     let address = sandbox.nodes[2].mqtt;
     let publishing = tokio::spawn(async move {
-        let mut pump = Raw::connect(address, &Connect::v5("pump")).await.patient(SOON * 3);
+        let mut pump = Raw::connect(address, &Connect::v5("pump")).await.timeout(MAX_WAIT * 3);
         for first in (0..COUNT).step_by(WINDOW) {
             let numbers = first..COUNT.min(first + WINDOW as u32);
             for number in numbers.clone() {
@@ -143,7 +143,7 @@ pub(crate) async fn chase(sandbox: &Sandbox) -> Raw {
             next = next.max(number + 1);
         }
         moves += 1;
-        panel = sandbox.take_up(moves % 3, "panel").await;
+        panel = sandbox.resume_session(moves % 3, "panel").await;
     }
     publishing.await.unwrap();
     assert!(moves >= 10, "{moves} takeovers");
@@ -163,21 +163,21 @@ async fn trap_3_and_11_chasing_takeovers_on_disk() {
 /// Moves messages that were received at QoS 2 but not released, and others that were sent but not completed.
 async fn qos_2_moves(settings: &[&str]) {
     let sandbox = Sandbox::start_with(2, settings).await;
-    let mut panel = sandbox.begin(0, "panel").await;
+    let mut panel = sandbox.new_session(0, "panel").await;
     panel.subscribe("t", 2).await;
-    let mut pump = sandbox.begin(0, "pump").await;
+    let mut pump = sandbox.new_session(0, "pump").await;
     let publish = PublishOut::new("t", b"once", 2, 7);
     pump.send(&publish.encode(Version::V5)).await;
     assert!(matches!(pump.expect().await, Packet::Pubrec(7, 0)));
-    pump.abandon();
+    pump.abort();
     let sent = panel.expect_publish().await;
     panel.send(&packet::acknowledge(0x50, sent.id)).await;
     assert!(matches!(panel.expect().await, Packet::Pubrel(id, 0) if id == sent.id));
-    panel.abandon();
-    let mut pump = sandbox.take_up(1, "pump").await;
-    pump.exchange(publish.again()).await;
+    panel.abort();
+    let mut pump = sandbox.resume_session(1, "pump").await;
+    pump.publish_packet(publish.duplicate()).await;
     pump.publish("t", b"next", 2).await;
-    let mut panel = sandbox.take_up(1, "panel").await;
+    let mut panel = sandbox.resume_session(1, "panel").await;
     assert!(matches!(panel.expect().await, Packet::Pubrel(id, 0) if id == sent.id), "PUBREL is resent");
     panel.send(&packet::acknowledge(0x70, sent.id)).await;
     assert_eq!(panel.receive().await.text(), "next", "the repeated PUBLISH is not routed again");
@@ -197,11 +197,11 @@ async fn qos_2_is_exactly_once_across_nodes_on_disk() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_clean_start_on_another_node_ends_the_session_everywhere() {
     let sandbox = Sandbox::start_with(2, MEMORY).await;
-    let mut panel = sandbox.begin(0, "panel").await;
+    let mut panel = sandbox.new_session(0, "panel").await;
     panel.subscribe("t", 1).await;
-    panel.abandon();
+    panel.abort();
     Raw::connect(sandbox.nodes[1].mqtt, &Connect::v5("panel")).await.disconnect().await;
-    let mut panel = sandbox.begin(0, "panel").await;
+    let mut panel = sandbox.new_session(0, "panel").await;
     let mut pump = Raw::connect(sandbox.nodes[1].mqtt, &Connect::v5("pump")).await;
     pump.publish("t", b"to nobody", 1).await;
     panel.expect_silence().await;
@@ -213,10 +213,10 @@ async fn long_queue_moves(settings: &[&str]) {
     let bounds = ["persistence.queue_depth=10000", "persistence.queue_bytes=100000000"];
     let settings: Vec<&str> = settings.iter().chain(&bounds).copied().collect();
     let sandbox = Sandbox::start_with(2, &settings).await;
-    let mut panel = sandbox.begin(0, "panel").await;
+    let mut panel = sandbox.new_session(0, "panel").await;
     panel.subscribe("t", 1).await;
-    panel.abandon();
-    let mut pump = Raw::connect(sandbox.nodes[0].mqtt, &Connect::v5("pump")).await.patient(SOON * 6);
+    panel.abort();
+    let mut pump = Raw::connect(sandbox.nodes[0].mqtt, &Connect::v5("pump")).await.timeout(MAX_WAIT * 6);
     let payload = |number: u32| match number {
         1_000 => vec![b'x'; 900_000],
         _ => format!("{number:0300}").into_bytes(),
@@ -231,7 +231,7 @@ async fn long_queue_moves(settings: &[&str]) {
             assert!(matches!(pump.expect().await, Packet::Puback(_, 0)));
         }
     }
-    let mut panel = sandbox.take_up(1, "panel").await;
+    let mut panel = sandbox.resume_session(1, "panel").await;
     for number in 0..COUNT {
         let publish = panel.receive().await;
         assert!(publish.payload == payload(number), "{number} is not {:.20}", publish.text());
@@ -252,9 +252,9 @@ async fn long_queue_moves_in_pages_on_disk() {
 /// Thirty connections of one client at three nodes at once. One remains, and has the session.
 async fn storm(settings: &[&str]) {
     let sandbox = Sandbox::start_with(3, settings).await;
-    let mut panel = sandbox.begin(0, "panel").await;
+    let mut panel = sandbox.new_session(0, "panel").await;
     panel.subscribe("t", 1).await;
-    panel.abandon();
+    panel.abort();
     let mut pump = Raw::connect(sandbox.nodes[1].mqtt, &Connect::v5("pump")).await;
     pump.publish("t", b"queued", 1).await;
     let (text_tx, mut text) = tokio::sync::mpsc::channel(64);
@@ -262,9 +262,9 @@ async fn storm(settings: &[&str]) {
     for number in 0..30 {
         let (address, text, open) = (sandbox.nodes[number % 3].mqtt, text_tx.clone(), open.clone());
         tokio::spawn(async move {
-            let mut raw = Raw::open(address, Version::V5).await.patient(SOON * 6);
+            let mut raw = Raw::open(address, Version::V5).await.timeout(MAX_WAIT * 6);
             raw.send(&Connect::v5("panel").persistent().encode()).await;
-            while let Some(packet) = raw.next_or_end().await {
+            while let Some(packet) = raw.next_packet().await {
                 if let Packet::Publish(publish) = packet {
                     let _ = text.send(publish.text().to_owned()).await;
                     raw.complete(&publish).await;
@@ -273,7 +273,7 @@ async fn storm(settings: &[&str]) {
             open.fetch_sub(1, Ordering::Relaxed);
         });
     }
-    eventually(SOON * 6, "one connection stays", async || match open.load(Ordering::Relaxed) {
+    eventually(MAX_WAIT * 6, "one connection stays", async || match open.load(Ordering::Relaxed) {
         1 => Ok(()),
         open => Err(format!("{open} are open")),
     })
@@ -302,25 +302,25 @@ async fn connect_storm_leaves_one_on_disk() {
 async fn many_clients_change_nodes_at_once() {
     let count = std::env::var("BROKERD_TEST_CLIENTS").ok().and_then(|text| text.parse().ok()).unwrap_or(200);
     let sandbox = Sandbox::start_with(3, MEMORY).await;
-    let timeout = SOON * 3 + Duration::from_millis(5 * count as u64);
-    let mut pump = Raw::connect(sandbox.nodes[2].mqtt, &Connect::v5("pump")).await.patient(timeout);
+    let timeout = MAX_WAIT * 3 + Duration::from_millis(5 * count as u64);
+    let mut pump = Raw::connect(sandbox.nodes[2].mqtt, &Connect::v5("pump")).await.timeout(timeout);
     for number in 0..count {
-        let mut client = sandbox.begin(number % 3, &format!("c-{number}")).await;
+        let mut client = sandbox.new_session(number % 3, &format!("c-{number}")).await;
         client.subscribe(&format!("t/{number}"), 1).await;
-        client.abandon();
+        client.abort();
         pump.publish(&format!("t/{number}"), number.to_string().as_bytes(), 1).await;
     }
     let moves = |number: usize| {
         let address = sandbox.nodes[(number + 1) % 3].mqtt;
         async move {
             let connect = Connect::v5(&format!("c-{number}")).persistent();
-            let (client, connack) = Raw::connect_with_answer(address, &connect).await;
+            let (client, connack) = Raw::connect_with_ack(address, &connect).await;
             assert!(connack.session_present, "c-{number}");
-            assert_eq!(client.patient(timeout).receive().await.text(), number.to_string());
+            assert_eq!(client.timeout(timeout).receive().await.text(), number.to_string());
         }
     };
     for first in (0..count).step_by(500) {
-        all_of((first..count.min(first + 500)).map(moves)).await;
+        spawn_all((first..count.min(first + 500)).map(moves)).await;
     }
 }
 
@@ -329,11 +329,11 @@ async fn hand_over_offline_sessions(settings: &[&str]) {
     let sandbox = Sandbox::start_with(2, settings).await;
     let mut pump = Raw::connect(sandbox.nodes[1].mqtt, &Connect::v5("pump")).await;
     for number in 0..5 {
-        let mut client = sandbox.begin(0, &format!("c-{number}")).await;
+        let mut client = sandbox.new_session(0, &format!("c-{number}")).await;
         client.subscribe("t", 1).await;
-        client.abandon();
+        client.abort();
     }
-    let staying = sandbox.begin(0, "staying").await;
+    let staying = sandbox.new_session(0, "staying").await;
     pump.publish("t", b"queued", 1).await;
     let workers = &sandbox.nodes[0].workers;
     let all = async || {
@@ -347,7 +347,7 @@ async fn hand_over_offline_sessions(settings: &[&str]) {
             }
         }
     };
-    eventually(SOON, "five sessions are offline", async || match all().await.len() {
+    eventually(MAX_WAIT, "five sessions are offline", async || match all().await.len() {
         5 => Ok(()),
         count => Err(format!("{count}")),
     })
@@ -357,14 +357,14 @@ async fn hand_over_offline_sessions(settings: &[&str]) {
     }
     assert!(!workers.give(&Arc::from("staying"), "s1").await, "its client is connected");
     assert!(!workers.give(&Arc::from("c-0"), "s1").await, "it has moved already");
-    eventually(SOON, "no offline session is left", async || match workers.count().await.total {
+    eventually(MAX_WAIT, "no offline session is left", async || match workers.count().await.total {
         1 => Ok(()),
         count => Err(format!("{count}")),
     })
     .await;
     pump.publish("t", b"afterwards", 1).await;
     for number in 0..5 {
-        let mut client = sandbox.take_up(1, &format!("c-{number}")).await;
+        let mut client = sandbox.resume_session(1, &format!("c-{number}")).await;
         assert_eq!(client.receive().await.text(), "queued");
         assert_eq!(client.receive().await.text(), "afterwards");
     }
@@ -385,10 +385,10 @@ async fn offline_sessions_are_handed_over_on_disk() {
 async fn exclusive_subscription_moves_with_its_session() {
     let settings = [MEMORY, &["mqtt.exclusive_subscription=true"]].concat();
     let sandbox = Sandbox::start_with(2, &settings).await;
-    let mut panel = sandbox.begin(0, "panel").await;
+    let mut panel = sandbox.new_session(0, "panel").await;
     assert_eq!(panel.subscribe("$exclusive/t", 1).await, 1);
-    let mut panel = sandbox.take_up(1, "panel").await;
-    let mut rival = sandbox.begin(0, "rival").await;
+    let mut panel = sandbox.resume_session(1, "panel").await;
+    let mut rival = sandbox.new_session(0, "rival").await;
     assert_eq!(rival.subscribe("$exclusive/t", 1).await, 0x97);
     rival.publish("t", b"to one", 1).await;
     assert_eq!(panel.receive().await.text(), "to one");
@@ -400,16 +400,16 @@ async fn return_to_another_node_cancels_the_will() {
     let sandbox = Sandbox::start_with(2, MEMORY).await;
     let mut watcher = Raw::connect(sandbox.nodes[1].mqtt, &Connect::v5("watcher")).await;
     watcher.subscribe("will", 1).await;
-    let delay = packet::property_four(0x18, 100);
+    let delay = packet::property_u32(0x18, 100);
     let will = packet::Will { properties: delay, ..packet::Will::new("will", "gone") };
     let connect = Connect::v5("panel").persistent().will(will);
-    Raw::connect(sandbox.nodes[0].mqtt, &connect).await.abandon();
-    let mut panel = sandbox.take_up(1, "panel").await;
-    eventually(SOON, "the old node has no session", async || match sandbox.nodes[0].workers.count().await.total {
+    Raw::connect(sandbox.nodes[0].mqtt, &connect).await.abort();
+    let mut panel = sandbox.resume_session(1, "panel").await;
+    eventually(MAX_WAIT, "the old node has no session", async || match sandbox.nodes[0].workers.count().await.total {
         0 => Ok(()),
         count => Err(format!("{count} sessions")),
     })
     .await;
     watcher.expect_silence().await;
-    panel.fence().await;
+    panel.ping().await;
 }

@@ -3,11 +3,11 @@
 use store::contract::redis;
 use store::contract::servers::{Kind, Server};
 use tests::node::{Node, NodeOptions};
-use tests::wait::{SOON, eventually};
+use tests::wait::{MAX_WAIT, eventually};
 
 /// Waits until `doctor` reports `setting`, or no longer does. Returns the command that it advises.
 async fn advice(node: &Node, setting: &str, is_reported: bool) -> String {
-    eventually(SOON, setting, async || {
+    eventually(MAX_WAIT, setting, async || {
         let found = node.ctl().run(&["doctor"]).await.ok();
         let is_it = |row: &&serde_json::Value| row["what"].as_str().unwrap().contains(&format!(": {setting} is "));
         let next = found.as_array().unwrap().iter().find(is_it).map(|row| row["next"].as_str().unwrap().to_owned());
@@ -19,7 +19,7 @@ async fn advice(node: &Node, setting: &str, is_reported: bool) -> String {
 #[tokio::test]
 async fn advised_commands_make_redis_durable() {
     let server = redis::Server::with(&["--appendonly", "no", "--appendfsync", "everysec"]);
-    let options = NodeOptions::alone("n1").set("persistence.backend", "redis");
+    let options = NodeOptions::single("n1").set("persistence.backend", "redis");
     let node = Node::start(options.set("persistence.redis.address", &server.address())).await;
     for setting in ["appendonly", "appendfsync"] {
         let next = advice(&node, setting, true).await;
@@ -40,7 +40,7 @@ async fn advised_statements_make_sql_servers_durable() {
     ] {
         let server = Server::start(kind);
         let key = |name: &str| format!("persistence.{backend}.{name}");
-        let options = NodeOptions::alone("n1").set("persistence.backend", backend).set(&key("user"), server.user());
+        let options = NodeOptions::single("n1").set("persistence.backend", backend).set(&key("user"), server.user());
         let node =
             Node::start(options.set(&key("address"), &server.address()).set(&key("database"), &server.database()))
                 .await;

@@ -7,32 +7,32 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::Duration;
 
 use tests::load::rounds;
+use tests::mock_broker::MockBroker;
 use tests::node::{Node, NodeOptions};
-use tests::other_broker::OtherBroker;
 use tests::packet::{Connect, PublishOut, Version};
 use tests::raw::Raw;
 use tests::read::Packet;
-use tests::seed::Seeded;
-use tests::wait::{all_of, eventually};
+use tests::seed::Rng;
+use tests::wait::{eventually, spawn_all};
 
 const ROUNDS: usize = 2;
 pub(super) const DEVICES: usize = 4;
 /// After many rounds, a node reads a long journal before it is ready.
-pub(super) const CATCH_UP: Duration = Duration::from_secs(120);
+pub(super) const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(120);
 
 /// Publishes increasing numbers, and repeats each until it is acknowledged. Returns how many were acknowledged.
 pub(super) async fn device(name: usize, node: SocketAddr, is_over: Arc<AtomicBool>) -> usize {
     let mut next = 0;
     while !is_over.load(Ordering::Relaxed) {
         let connect = Connect::new(Version::V5, &format!("device {name}"));
-        let Some(mut client) = Raw::open_if_there(node, Version::V5).await else { continue };
+        let Some(mut client) = Raw::try_open(node, Version::V5).await else { continue };
         client.send(&connect.encode()).await;
-        let mut answer = client.next_or_end().await;
+        let mut answer = client.next_packet().await;
         while answer.is_some() && !is_over.load(Ordering::Relaxed) {
             let payload = next.to_string();
             let message = PublishOut::new("", payload.as_bytes(), 1, 1);
             client.send(&PublishOut { topic: &format!("devices/{name}"), ..message }.encode(Version::V5)).await;
-            answer = client.next_or_end().await;
+            answer = client.next_packet().await;
             next += usize::from(matches!(answer, Some(Packet::Puback(1, 0 | 0x10))));
         }
     }
@@ -41,7 +41,7 @@ pub(super) async fn device(name: usize, node: SocketAddr, is_over: Arc<AtomicBoo
 
 /// Acknowledges messages, but breaks every other connection instead. If it broke several in a row, the bridge would
 /// wait longer each time. Records the next number of each device.
-async fn receive(cloud: OtherBroker, mut chance: Seeded, seen: Arc<[AtomicUsize; DEVICES]>) {
+async fn receive(cloud: MockBroker, mut chance: Rng, seen: Arc<[AtomicUsize; DEVICES]>) {
     for is_stable in [false, true].into_iter().cycle() {
         let mut visit = cloud.accept(&[]).await;
         let mut left = if is_stable { usize::MAX } else { 1 + chance.below(3000) };
@@ -61,28 +61,30 @@ async fn receive(cloud: OtherBroker, mut chance: Seeded, seen: Arc<[AtomicUsize;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn bridge_outlives_kill_9_of_its_node_on_disk() {
-    let mut chance = Seeded::announce("kill a node with a bridge");
-    let cloud = OtherBroker::start().await.patient(CATCH_UP);
-    let options = NodeOptions::alone("n1").set("persistence.backend", "disk");
+    let mut chance = Rng::from_env("kill a node with a bridge");
+    let cloud = MockBroker::start().await.timeout(CATCH_UP_TIMEOUT);
+    let options = NodeOptions::single("n1").set("persistence.backend", "disk");
     let options = options.set("bridges.cloud.address", &format!("mqtt://{}", cloud.address()));
     let mut node = Node::start(options.set("bridges.cloud.topic", "['devices/+']")).await;
     let (is_over, seen) = (Arc::new(AtomicBool::new(false)), Arc::<[AtomicUsize; DEVICES]>::default());
-    let receiving = tokio::spawn(receive(cloud, Seeded::from(chance.below(1 << 30) as u64), seen.clone()));
+    let receiving = tokio::spawn(receive(cloud, Rng::new(chance.below(1 << 30) as u64), seen.clone()));
     let devices: Vec<_> = (0..DEVICES).map(|name| tokio::spawn(device(name, node.mqtt(), is_over.clone()))).collect();
     for _ in 0..rounds(ROUNDS) {
         let enough = seen[0].load(Ordering::Relaxed) + 100 + chance.below(1000);
-        eventually(CATCH_UP, "messages arrive between two kills", async || match seen[0].load(Ordering::Relaxed) {
-            arrived if arrived >= enough => Ok(()),
-            arrived => Err(format!("{arrived} of {enough}; {}", receiving.is_finished())),
+        eventually(CATCH_UP_TIMEOUT, "messages arrive between two kills", async || {
+            match seen[0].load(Ordering::Relaxed) {
+                arrived if arrived >= enough => Ok(()),
+                arrived => Err(format!("{arrived} of {enough}; {}", receiving.is_finished())),
+            }
         })
         .await;
         node.kill9();
         node.restart().await;
     }
     is_over.store(true, Ordering::Relaxed);
-    let acknowledged = all_of(devices.into_iter().map(async |device| device.await.unwrap())).await;
+    let acknowledged = spawn_all(devices.into_iter().map(async |device| device.await.unwrap())).await;
     for (name, wanted) in acknowledged.into_iter().enumerate() {
-        eventually(CATCH_UP, &format!("{wanted} messages of device {name} arrive"), async || {
+        eventually(CATCH_UP_TIMEOUT, &format!("{wanted} messages of device {name} arrive"), async || {
             let arrived = seen[name].load(Ordering::Relaxed);
             if arrived >= wanted { Ok(()) } else { Err(format!("{arrived}; {}", receiving.is_finished())) }
         })

@@ -10,15 +10,15 @@ use tests::packet::Connect;
 use tests::raw::Raw;
 
 /// Timeout until a node counts as gone.
-const PATIENCE: Duration = Duration::from_secs(30);
+const FAILOVER_TIMEOUT: Duration = Duration::from_secs(30);
 
 async fn watcher(node: &Node) -> Raw {
-    let mut watcher = Raw::connect(node.mqtt(), &Connect::v5("watcher")).await.patient(PATIENCE);
+    let mut watcher = Raw::connect(node.mqtt(), &Connect::v5("watcher")).await.timeout(FAILOVER_TIMEOUT);
     assert_eq!(watcher.subscribe("plant/#", 1).await, 1);
     watcher
 }
 
-async fn delay_some(node: &Node) {
+async fn publish_delayed(node: &Node) {
     let mut publisher = Raw::connect(node.mqtt(), &Connect::v5("publisher")).await;
     for text in ["one", "two"] {
         publisher.publish("$delayed/2/plant/pump", text.as_bytes(), 1).await;
@@ -37,7 +37,7 @@ async fn expect_once(watcher: &mut Raw) {
 
 async fn check_restart(options: NodeOptions, keeps_directory: bool) {
     let mut node = Node::start(options).await;
-    delay_some(&node).await;
+    publish_delayed(&node).await;
     node.kill9();
     if !keeps_directory {
         std::fs::remove_dir_all(node.data_dir()).unwrap();
@@ -52,8 +52,8 @@ async fn check_restart(options: NodeOptions, keeps_directory: bool) {
 }
 
 #[tokio::test]
-async fn what_is_held_on_disk_is_published_after_a_kill_once() {
-    check_restart(NodeOptions::alone("n1").set("persistence.backend", "disk"), true).await;
+async fn delayed_on_disk_are_published_once() {
+    check_restart(NodeOptions::single("n1").set("persistence.backend", "disk"), true).await;
 }
 
 fn in_redis(options: NodeOptions, server: &Server) -> NodeOptions {
@@ -64,15 +64,15 @@ fn in_redis(options: NodeOptions, server: &Server) -> NodeOptions {
 #[tokio::test]
 async fn delayed_in_redis_are_published_once() {
     let server = Server::start();
-    check_restart(in_redis(NodeOptions::alone("n1"), &server), false).await;
+    check_restart(in_redis(NodeOptions::single("n1"), &server), false).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn what_a_dead_node_held_in_redis_is_published_by_a_peer_once() {
+async fn peer_publishes_delayed_of_dead_node_once() {
     let server = Server::start();
     let mut cluster = Cluster::start_with(2, |options| in_redis(options, &server)).await;
     let mut watcher = watcher(&cluster.nodes[0]).await;
-    delay_some(&cluster.nodes[1]).await;
+    publish_delayed(&cluster.nodes[1]).await;
     cluster.nodes[1].kill9();
     expect_once(&mut watcher).await;
     assert_eq!(metric(&cluster.nodes[0], "messages.delayed.adopted").await, 3, "and the one that is not due");

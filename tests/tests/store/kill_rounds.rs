@@ -4,29 +4,29 @@
 
 use std::time::Duration;
 
-use tests::load::{Load, PATIENCE, World, rounds};
+use tests::load::{LOAD_TIMEOUT, Load, World, rounds};
 use tests::load_checker::{Checker, Message};
 use tests::node::{Node, NodeOptions};
 use tests::packet::{Connect, Version};
 use tests::raw::Raw;
-use tests::seed::Seeded;
+use tests::seed::Rng;
 use tests::stores::{Backend, StoreServer};
 
 const ROUNDS: usize = 2;
 
 fn node(server: &StoreServer) -> NodeOptions {
-    let node = server.options(NodeOptions::alone("n1")).set("node.workers", "3");
+    let node = server.options(NodeOptions::single("n1")).set("node.workers", "3");
     node.set("persistence.queue_depth", "1000000").set("persistence.queue_bytes", "1000000000")
 }
 
-async fn rounds_on(backend: Backend) {
-    let mut chance = Seeded::announce(&format!("kill a node on {backend:?}"));
+async fn run_rounds(backend: Backend) {
+    let mut chance = Rng::from_env(&format!("kill a node on {backend:?}"));
     let server = StoreServer::start(backend);
     let mut node = Node::start(node(&server)).await;
     let world = World::new(&[node.mqtt()]);
     let load = Load::start(&world, &mut chance).await;
     for round in 0..rounds(ROUNDS) {
-        world.acknowledgements(50 + chance.below(800) as u64).await;
+        world.wait_for_acks(50 + chance.below(800) as u64).await;
         // Wait for a random time, because most messages are in flight some time after an acknowledgement.
         tokio::time::sleep(Duration::from_micros(chance.below(8000) as u64)).await;
         world.kill(0, &mut node);
@@ -34,16 +34,16 @@ async fn rounds_on(backend: Backend) {
             std::fs::remove_dir_all(node.data_dir()).expect("a directory to remove");
         }
         node.restart().await;
-        world.is_back(0);
-        world.mended();
+        world.mark_alive(0);
+        world.end_faults();
     }
     load.finish(&world, Checker::of_one_node()).await;
     assert_eq!(world.refusals().keys().find(|(by, _)| *by != "end of a connection"), None, "nothing was refused");
-    retained(&world, &node).await;
+    check_retained(&world, &node).await;
 }
 
-async fn retained(world: &World, node: &Node) {
-    let mut client = Raw::connect(node.mqtt(), &Connect::new(Version::V5, "late")).await.patient(PATIENCE);
+async fn check_retained(world: &World, node: &Node) {
+    let mut client = Raw::connect(node.mqtt(), &Connect::new(Version::V5, "late")).await.timeout(LOAD_TIMEOUT);
     let mut last = std::collections::BTreeMap::new();
     world.with_history(|history| {
         let retained = history.publications.iter().filter(|(message, _)| message.publisher == 0);
@@ -59,21 +59,21 @@ async fn retained(world: &World, node: &Node) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn what_was_acknowledged_outlives_kill_9_on_disk() {
-    rounds_on(Backend::Disk).await;
+async fn acked_messages_survive_on_disk() {
+    run_rounds(Backend::Disk).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn what_was_acknowledged_outlives_kill_9_in_redis() {
-    rounds_on(Backend::Redis).await;
+async fn acked_messages_survive_in_redis() {
+    run_rounds(Backend::Redis).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn what_was_acknowledged_outlives_kill_9_in_postgres() {
-    rounds_on(Backend::Postgres).await;
+async fn acked_messages_survive_in_postgres() {
+    run_rounds(Backend::Postgres).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn what_was_acknowledged_outlives_kill_9_in_mariadb() {
-    rounds_on(Backend::Mariadb).await;
+async fn acked_messages_survive_in_mariadb() {
+    run_rounds(Backend::Mariadb).await;
 }

@@ -4,10 +4,10 @@
 use std::time::Duration;
 
 use tests::cluster::{Cluster, metric};
-use tests::load::{Load, PATIENCE, World, rounds};
+use tests::load::{LOAD_TIMEOUT, Load, World, rounds};
 use tests::load_checker::Checker;
 use tests::node::NodeOptions;
-use tests::seed::Seeded;
+use tests::seed::Rng;
 use tests::stores::{Backend, StoreServer};
 use tests::wait::eventually;
 
@@ -20,8 +20,8 @@ fn node(server: &StoreServer, node: NodeOptions) -> NodeOptions {
 }
 
 /// Waits until the cluster has recovered from the last fault: it survives one at a time.
-async fn wait_for_copies(cluster: &Cluster) {
-    eventually(PATIENCE, "all sessions have a copy", async || {
+async fn wait_for_replicas(cluster: &Cluster) {
+    eventually(LOAD_TIMEOUT, "all sessions have a copy", async || {
         for node in &cluster.nodes {
             let stats = node.ctl().run(&["broker", "stats", "--node", node.name()]).await.ok();
             let (copies, away) = (&stats["store.copies"], &stats["cluster.away.messages"]);
@@ -34,43 +34,43 @@ async fn wait_for_copies(cluster: &Cluster) {
     .await;
 }
 
-async fn rounds_on(backend: Backend) {
-    let mut chance = Seeded::announce(&format!("kill one of three nodes on {backend:?}"));
+async fn run_rounds(backend: Backend) {
+    let mut chance = Rng::from_env(&format!("kill one of three nodes on {backend:?}"));
     let server = StoreServer::start(backend);
     let mut cluster = Cluster::start_with(NODES, |options| node(&server, options)).await;
     let places: Vec<_> = cluster.nodes.iter().map(tests::node::Node::mqtt).collect();
     let world = World::new(&places);
     let load = Load::start(&world, &mut chance).await;
     if !server.is_shared() {
-        wait_for_copies(&cluster).await;
+        wait_for_replicas(&cluster).await;
     }
     let (mut adopted, mut killed) = (0, vec![]);
     for _ in 0..rounds(if server.is_shared() { 1 } else { 2 }) {
-        world.acknowledgements(50 + chance.below(400) as u64).await;
+        world.wait_for_acks(50 + chance.below(400) as u64).await;
         tokio::time::sleep(Duration::from_micros(chance.below(8000) as u64)).await;
         let victim = chance.below(NODES);
         killed.push(victim + 1);
-        println!("{:?}: n{} is killed", world.moment(), victim + 1);
+        println!("{:?}: n{} is killed", world.elapsed(), victim + 1);
         world.kill(victim, &mut cluster.nodes[victim]);
         // The node returns before others adopt its sessions, or long afterwards.
         if chance.below(3) > 0 {
-            world.acknowledgements(400).await;
+            world.wait_for_acks(400).await;
             let survivors = (0..NODES).filter(|node| *node != victim);
             for survivor in survivors {
                 adopted += metric(&cluster.nodes[survivor], "session.adopted").await;
             }
         }
         cluster.nodes[victim].restart().await;
-        world.is_back(victim);
-        println!("{:?}: n{} is back, {} acknowledged", world.moment(), victim + 1, world.count());
+        world.mark_alive(victim);
+        println!("{:?}: n{} is back, {} acknowledged", world.elapsed(), victim + 1, world.ack_count());
         cluster.wait_until_all_up().await;
-        world.acknowledgements(400).await;
+        world.wait_for_acks(400).await;
         if !server.is_shared() {
-            world.slow(true);
-            wait_for_copies(&cluster).await;
-            world.slow(false);
+            world.throttle(true);
+            wait_for_replicas(&cluster).await;
+            world.throttle(false);
         }
-        world.mended();
+        world.end_faults();
     }
     println!("killed in turn: {killed:?}; {adopted} sessions adopted");
     let checker = Checker::of_many_nodes();
@@ -78,21 +78,21 @@ async fn rounds_on(backend: Backend) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn killed_node_clients_move_with_copies() {
-    rounds_on(Backend::Disk).await;
+async fn killed_node_clients_move_with_replicas() {
+    run_rounds(Backend::Disk).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn killed_node_clients_move_with_redis() {
-    rounds_on(Backend::Redis).await;
+    run_rounds(Backend::Redis).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn killed_node_clients_move_with_postgres() {
-    rounds_on(Backend::Postgres).await;
+    run_rounds(Backend::Postgres).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn killed_node_clients_move_with_mariadb() {
-    rounds_on(Backend::Mariadb).await;
+    run_rounds(Backend::Mariadb).await;
 }

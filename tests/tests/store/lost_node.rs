@@ -10,24 +10,24 @@ use tests::raw::Raw;
 use tests::wait::eventually;
 
 /// An acknowledgement may wait until the killed node is declared down.
-pub(super) const PATIENCE: Duration = Duration::from_secs(30);
+pub(super) const FAILOVER_TIMEOUT: Duration = Duration::from_secs(30);
 
 pub(super) async fn start(copies: &str) -> Cluster {
-    start_patient(copies, "1s").await
+    start_with_down_after(copies, "1s").await
 }
 
-pub(super) async fn start_patient(copies: &str, down_after: &str) -> Cluster {
+pub(super) async fn start_with_down_after(copies: &str, down_after: &str) -> Cluster {
     let adjust = |node: tests::node::NodeOptions| {
         let node = node.set("persistence.backend", "disk").set("persistence.copies", copies);
         node.set("cluster.down_after", down_after)
     };
     let cluster = Cluster::start_with(3, adjust).await;
-    has_copies(&cluster, copies).await;
+    wait_for_replicas(&cluster, copies).await;
     cluster
 }
 
-pub(super) async fn has_copies(cluster: &Cluster, copies: &str) {
-    eventually(PATIENCE, "all sessions have their copies", async || {
+pub(super) async fn wait_for_replicas(cluster: &Cluster, copies: &str) {
+    eventually(FAILOVER_TIMEOUT, "all sessions have their copies", async || {
         for node in &cluster.nodes {
             let stats = node.ctl().run(&["broker", "stats", "--node", node.name()]).await.ok();
             if stats["store.copies"].as_u64() != copies.parse().ok() {
@@ -40,7 +40,7 @@ pub(super) async fn has_copies(cluster: &Cluster, copies: &str) {
 }
 
 /// Creates a persistent session with an offline client on the second node.
-pub(super) async fn leave(cluster: &Cluster, client: &str) {
+pub(super) async fn offline_session(cluster: &Cluster, client: &str) {
     let mut away = Raw::connect(cluster.nodes[1].mqtt(), &Connect::v5(client).persistent()).await;
     away.subscribe("t/+", 2).await;
     away.subscribe("u", 1).await;
@@ -53,11 +53,11 @@ pub(super) async fn publish(client: &mut Raw, numbers: std::ops::Range<u32>) {
     }
 }
 
-pub(super) async fn assert_has(cluster: &Cluster, node: usize, client: &str, count: usize) {
+pub(super) async fn assert_queued(cluster: &Cluster, node: usize, client: &str, count: usize) {
     let connect = Connect::v5(client).persistent();
-    let (back, connack) = Raw::connect_with_answer(cluster.nodes[node].mqtt(), &connect).await;
+    let (back, connack) = Raw::connect_with_ack(cluster.nodes[node].mqtt(), &connect).await;
     assert!(connack.session_present, "`{client}` has its session");
-    let mut back = back.patient(PATIENCE);
+    let mut back = back.timeout(FAILOVER_TIMEOUT);
     let mut streams: BTreeMap<(String, u8), Vec<usize>> = BTreeMap::new();
     for _ in 0..count {
         let message = back.receive().await;
@@ -69,34 +69,34 @@ pub(super) async fn assert_has(cluster: &Cluster, node: usize, client: &str, cou
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_node_that_was_killed_gets_what_was_published_meanwhile() {
+async fn restarted_node_gets_missed_messages() {
     let mut cluster = start("0").await;
-    leave(&cluster, "away").await;
-    let mut pump = Raw::connect(cluster.nodes[0].mqtt(), &Connect::v5("pump")).await.patient(PATIENCE);
+    offline_session(&cluster, "away").await;
+    let mut pump = Raw::connect(cluster.nodes[0].mqtt(), &Connect::v5("pump")).await.timeout(FAILOVER_TIMEOUT);
     publish(&mut pump, 0..10).await;
     cluster.nodes[1].kill9();
     publish(&mut pump, 10..40).await;
     cluster.nodes[1].restart().await;
-    assert_has(&cluster, 1, "away", 40).await;
+    assert_queued(&cluster, 1, "away", 40).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_sessions_of_a_node_that_never_returns_are_on_the_others() {
+async fn sessions_of_dead_node_fail_over() {
     let mut cluster = start("1").await;
     for client in ["one", "two", "three", "four"] {
-        leave(&cluster, client).await;
+        offline_session(&cluster, client).await;
     }
-    let mut pump = Raw::connect(cluster.nodes[0].mqtt(), &Connect::v5("pump")).await.patient(PATIENCE);
+    let mut pump = Raw::connect(cluster.nodes[0].mqtt(), &Connect::v5("pump")).await.timeout(FAILOVER_TIMEOUT);
     publish(&mut pump, 0..20).await;
     cluster.nodes[1].kill9();
     publish(&mut pump, 20..40).await;
-    assert_has(&cluster, 0, "one", 40).await;
-    assert_has(&cluster, 2, "two", 40).await;
+    assert_queued(&cluster, 0, "one", 40).await;
+    assert_queued(&cluster, 2, "two", 40).await;
     publish(&mut pump, 40..50).await;
-    assert_has(&cluster, 2, "three", 50).await;
-    assert_has(&cluster, 0, "four", 50).await;
+    assert_queued(&cluster, 2, "three", 50).await;
+    assert_queued(&cluster, 0, "four", 50).await;
     cluster.nodes[1].restart().await;
-    eventually(PATIENCE, "the returned node has deleted its old sessions", async || {
+    eventually(FAILOVER_TIMEOUT, "the returned node has deleted its old sessions", async || {
         match cluster.nodes[1].ctl().run(&["broker", "stats", "--node", "n2"]).await.ok()["sessions.count"].as_u64() {
             Some(0) => Ok(()),
             left => Err(format!("{left:?}")),
@@ -111,15 +111,15 @@ async fn the_sessions_of_a_node_that_never_returns_are_on_the_others() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn nodes_may_die_one_after_another() {
     let mut cluster = start("1").await;
-    leave(&cluster, "away").await;
-    let mut pump = Raw::connect(cluster.nodes[0].mqtt(), &Connect::v5("pump")).await.patient(PATIENCE);
+    offline_session(&cluster, "away").await;
+    let mut pump = Raw::connect(cluster.nodes[0].mqtt(), &Connect::v5("pump")).await.timeout(FAILOVER_TIMEOUT);
     publish(&mut pump, 0..10).await;
     let mut patient = Raw::connect(cluster.nodes[1].mqtt(), &Connect::v5("patient")).await;
     patient.publish("$delayed/3/u", b"20", 1).await;
     cluster.nodes[1].kill9();
     publish(&mut pump, 10..20).await;
     drop(pump);
-    let owner = eventually(PATIENCE, "another node has the session, and a copy of it", async || {
+    let owner = eventually(FAILOVER_TIMEOUT, "another node has the session, and a copy of it", async || {
         let mut owner = None;
         for node in [0, 2] {
             let stats =
@@ -134,41 +134,42 @@ async fn nodes_may_die_one_after_another() {
     .await;
     cluster.nodes[owner].kill9();
     // The last node cannot tell this from a partition, in which the two others are a majority.
-    eventually(PATIENCE, "the operator removes the node", async || {
+    eventually(FAILOVER_TIMEOUT, "the operator removes the node", async || {
         let answer = cluster.nodes[2 - owner].ctl().run(&["cluster", "force-leave", cluster.nodes[owner].name()]).await;
         if answer.code == 0 { Ok(()) } else { Err(answer.stderr) }
     })
     .await;
-    eventually(PATIENCE, "the last node has forced a view", async || {
+    eventually(FAILOVER_TIMEOUT, "the last node has forced a view", async || {
         let code = Raw::try_connect(cluster.nodes[2 - owner].mqtt(), &Connect::v5("probe").persistent()).await.1.code;
         if code == 0 { Ok(()) } else { Err(code.to_string()) }
     })
     .await;
-    assert_has(&cluster, 2 - owner, "away", 21).await;
+    assert_queued(&cluster, 2 - owner, "away", 21).await;
 }
 
 /// The node is back before the others consider it down.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn node_with_a_new_disk_finds_its_sessions() {
-    let mut cluster = start_patient("1", "60s").await;
-    leave(&cluster, "away").await;
-    let mut pump = Raw::connect(cluster.nodes[0].mqtt(), &Connect::v5("pump")).await.patient(PATIENCE);
+    let mut cluster = start_with_down_after("1", "60s").await;
+    offline_session(&cluster, "away").await;
+    let mut pump = Raw::connect(cluster.nodes[0].mqtt(), &Connect::v5("pump")).await.timeout(FAILOVER_TIMEOUT);
     publish(&mut pump, 0..20).await;
     cluster.nodes[1].kill9();
     std::fs::remove_dir_all(cluster.nodes[1].data_dir().join("store")).unwrap();
     cluster.nodes[1].restart().await;
-    assert_has(&cluster, 1, "away", 20).await;
+    assert_queued(&cluster, 1, "away", 20).await;
 }
 
 /// The member had not acknowledged the jobs when its node died.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn jobs_of_a_dead_nodes_member_go_to_the_rest_of_the_group() {
+async fn group_gets_jobs_of_dead_member() {
     let mut cluster = start("1").await;
     let mut dying = Raw::connect(cluster.nodes[1].mqtt(), &Connect::v5("dying").persistent()).await;
     dying.subscribe("$share/g/jobs", 1).await;
     let mut pump = Raw::connect(cluster.nodes[0].mqtt(), &Connect::v5("pump")).await;
     pump.publish_numbers("jobs", 0..300).await;
-    let mut other = Raw::connect(cluster.nodes[0].mqtt(), &Connect::v5("other").persistent()).await.patient(PATIENCE);
+    let mut other =
+        Raw::connect(cluster.nodes[0].mqtt(), &Connect::v5("other").persistent()).await.timeout(FAILOVER_TIMEOUT);
     other.subscribe("$share/g/jobs", 1).await;
     cluster.nodes[1].kill9();
     let mut jobs = BTreeSet::new();
@@ -179,7 +180,7 @@ async fn jobs_of_a_dead_nodes_member_go_to_the_rest_of_the_group() {
 
 /// Replicas are turned on node by node. Nodes without them know nothing of moved sessions, and delay no publisher.
 #[tokio::test]
-async fn publishers_do_not_wait_for_nodes_without_copies() {
+async fn nodes_without_replicas_delay_no_publisher() {
     let adjust = |node: tests::node::NodeOptions| {
         let copies = if node.name == "n1" { "1" } else { "0" };
         node.set("persistence.backend", "memory").set("persistence.copies", copies)

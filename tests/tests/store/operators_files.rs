@@ -8,17 +8,17 @@ use tests::node::{Node, NodeOptions};
 use tests::packet::Connect;
 use tests::raw::Raw;
 
-use super::lost_node::{PATIENCE, assert_has, has_copies, leave, publish};
+use super::lost_node::{FAILOVER_TIMEOUT, assert_queued, offline_session, publish, wait_for_replicas};
 
-const FIRST_RELEASE: [&str; 7] = ["generation", "hlc", "lock", "peers", "retained", "seeds", "store"];
+const FIRST_RELEASE_NAMES: [&str; 7] = ["generation", "hlc", "lock", "peers", "retained", "seeds", "store"];
 /// Never add a name here: the names of new entries end with `.brokerd`.
-const LATER: &str = "alarms alarms.new audit calendar calendar.new copies history identities members members.new \
+const LATER_NAMES: &str = "alarms alarms.new audit calendar calendar.new copies history identities members members.new \
                      passwords replicas rules view view.damaged view.spare";
 const CONTENT: &str = "the operator's notes\n";
 
 /// `n1` has files, and `n2` has directories with a file.
 fn operators_files(root: &Path) -> impl Iterator<Item = PathBuf> {
-    LATER
+    LATER_NAMES
         .split(' ')
         .flat_map(move |name| [root.join("n1").join(name), root.join("n2").join(name).join("2026-01/notes")])
 }
@@ -36,12 +36,13 @@ fn assert_unharmed(root: &Path) {
     for file in operators_files(root) {
         assert_eq!(fs::read_to_string(&file).ok().as_deref(), Some(CONTENT), "{}", file.display());
     }
-    for name in LATER.split(' ') {
+    for name in LATER_NAMES.split(' ') {
         assert_eq!(fs::read_dir(root.join("n2").join(name)).unwrap().count(), 1, "the node has written into `{name}`");
     }
     for entry in fs::read_dir(root.join("n1")).unwrap() {
         let name = entry.unwrap().file_name().into_string().unwrap();
-        let is_released = LATER.split(' ').chain(FIRST_RELEASE).any(|known| known == name.trim_end_matches(".new"));
+        let is_released =
+            LATER_NAMES.split(' ').chain(FIRST_RELEASE_NAMES).any(|known| known == name.trim_end_matches(".new"));
         assert!(is_released || name.contains(".brokerd"), "an operator may have a file named `{name}`");
     }
 }
@@ -56,7 +57,7 @@ fn options(options: NodeOptions, root: &Path) -> NodeOptions {
 async fn users_and_rules_survive_beside_operators_files() {
     let (root, mut nodes) = (create_files(), vec![]);
     for name in ["n1", "n2"] {
-        let mut node = Node::start(options(NodeOptions::alone(name), root.path())).await;
+        let mut node = Node::start(options(NodeOptions::single(name), root.path())).await;
         node.ctl()
             .run(&["rules", "add", "copy", "--sql", "SELECT * FROM \"in\"", "--action", "republish:out"])
             .await
@@ -67,7 +68,7 @@ async fn users_and_rules_survive_beside_operators_files() {
     }
     assert_unharmed(root.path());
     // The first node must also find its data when the usual names are free again.
-    LATER.split(' ').for_each(|name| fs::remove_file(root.path().join("n1").join(name)).unwrap());
+    LATER_NAMES.split(' ').for_each(|name| fs::remove_file(root.path().join("n1").join(name)).unwrap());
     for mut node in nodes {
         node.restart().await;
         node.ctl().run(&["rules", "show", "copy"]).await.ok();
@@ -80,10 +81,11 @@ async fn sessions_fail_over_beside_operators_files() {
     let root = create_files();
     let mut cluster =
         Cluster::start_with(2, |node| options(node, root.path()).set("persistence.backend", "disk")).await;
-    has_copies(&cluster, "1").await;
-    leave(&cluster, "offline").await;
-    publish(&mut Raw::connect(cluster.nodes[0].mqtt(), &Connect::v5("pump")).await.patient(PATIENCE), 0..10).await;
+    wait_for_replicas(&cluster, "1").await;
+    offline_session(&cluster, "offline").await;
+    publish(&mut Raw::connect(cluster.nodes[0].mqtt(), &Connect::v5("pump")).await.timeout(FAILOVER_TIMEOUT), 0..10)
+        .await;
     cluster.nodes[1].kill9();
-    assert_has(&cluster, 0, "offline", 10).await;
+    assert_queued(&cluster, 0, "offline", 10).await;
     assert_unharmed(root.path());
 }

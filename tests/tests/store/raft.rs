@@ -10,11 +10,11 @@ use tests::packet::Connect;
 use tests::raw::Raw;
 use tests::wait::eventually;
 
-use super::lost_node::{PATIENCE, assert_has, has_copies, leave, publish, start};
+use super::lost_node::{FAILOVER_TIMEOUT, assert_queued, offline_session, publish, start, wait_for_replicas};
 
 /// Waits until the content of the file meets `is_wanted`, and returns it.
 async fn wait_for_file(node: &Node, what: &str, is_wanted: impl Fn(&Value) -> bool) -> Value {
-    eventually(PATIENCE, what, async || {
+    eventually(FAILOVER_TIMEOUT, what, async || {
         let text = fs::read_to_string(node.data_dir().join("view")).unwrap_or_default();
         serde_json::from_str::<Value>(&text).ok().filter(&is_wanted).ok_or(text)
     })
@@ -22,7 +22,7 @@ async fn wait_for_file(node: &Node, what: &str, is_wanted: impl Fn(&Value) -> bo
 }
 
 async fn wait_for_no_vote(node: &Node, is_raised: bool) {
-    eventually(PATIENCE, "the alarm `no_vote` changes", async || {
+    eventually(FAILOVER_TIMEOUT, "the alarm `no_vote` changes", async || {
         let alarms = node.ctl().run(&["alarms", "list"]).await.stdout;
         if alarms.contains("no_vote") == is_raised { Ok(()) } else { Err(alarms) }
     })
@@ -31,13 +31,13 @@ async fn wait_for_no_vote(node: &Node, is_raised: bool) {
 
 /// The failover needs the votes of both other nodes.
 async fn assert_fails_over(mut cluster: Cluster) {
-    has_copies(&cluster, "1").await;
-    leave(&cluster, "away").await;
-    let mut pump = Raw::connect(cluster.nodes[2].mqtt(), &Connect::v5("pump")).await.patient(PATIENCE);
+    wait_for_replicas(&cluster, "1").await;
+    offline_session(&cluster, "away").await;
+    let mut pump = Raw::connect(cluster.nodes[2].mqtt(), &Connect::v5("pump")).await.timeout(FAILOVER_TIMEOUT);
     publish(&mut pump, 0..10).await;
     cluster.nodes[1].kill9();
     publish(&mut pump, 10..20).await;
-    assert_has(&cluster, 0, "away", 20).await;
+    assert_queued(&cluster, 0, "away", 20).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -58,7 +58,7 @@ async fn damaged_raft_state_is_set_aside_and_fetched_again() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn voter_with_a_write_error_votes_again_after_the_repair() {
+async fn voter_recovers_from_write_error() {
     let mut cluster = start("1").await;
     let spare = cluster.nodes[0].data_dir().join("view.spare");
     let is_replicated = |file: &Value| {
@@ -72,7 +72,7 @@ async fn voter_with_a_write_error_votes_again_after_the_repair() {
     cluster.nodes[2].kill9();
     cluster.nodes[2].restart().await;
     wait_for_no_vote(&cluster.nodes[0], true).await;
-    has_copies(&cluster, "1").await; // the other two are a majority
+    wait_for_replicas(&cluster, "1").await; // the other two are a majority
     fs::remove_dir(&spare).unwrap();
     wait_for_no_vote(&cluster.nodes[0], false).await;
     assert_fails_over(cluster).await;
@@ -92,17 +92,17 @@ async fn start_paxos_directories(count: usize) -> (tempfile::TempDir, Cluster) {
         nodes.push(Node::start(options.set("cluster.join_timeout", "2s")).await);
     }
     let cluster = Cluster { nodes };
-    has_copies(&cluster, "1").await;
+    wait_for_replicas(&cluster, "1").await;
     (root, cluster)
 }
 
 async fn assert_switches(cluster: &Cluster) {
-    eventually(PATIENCE, "all nodes use Raft", async || {
+    eventually(FAILOVER_TIMEOUT, "all nodes use Raft", async || {
         cluster.nodes.iter().map(Node::log).find(|log| !log.contains("views with Raft")).map_or(Ok(()), Err)
     })
     .await;
     for client in ["n1", "n2", "n3"] {
-        assert_has(cluster, 0, client, 10).await;
+        assert_queued(cluster, 0, client, 10).await;
     }
 }
 

@@ -7,16 +7,16 @@ use std::process::Command;
 
 use store::contract::redis;
 use store::contract::servers::{Kind, Server};
+use tests::mock_broker::MockBroker;
 use tests::node::{Node, NodeOptions};
-use tests::other_broker::OtherBroker;
 use tests::packet::Connect;
 use tests::raw::Raw;
 use tests::webhook::Webhook;
 
-const FIRST: &str = "026bd80";
+const FIRST_FORMAT: &str = "026bd80";
 
 fn released(name: &str) -> PathBuf {
-    PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("released").join(FIRST).join(name)
+    PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("released").join(FIRST_FORMAT).join(name)
 }
 
 fn statements(name: &str) -> String {
@@ -24,14 +24,14 @@ fn statements(name: &str) -> String {
 }
 
 fn options(backend: &str, settings: &[(&str, &str)]) -> NodeOptions {
-    let node = NodeOptions::alone("n1").set("persistence.backend", backend);
+    let node = NodeOptions::single("n1").set("persistence.backend", backend);
     settings.iter().fold(node, |node, (key, value)| node.set(&format!("persistence.{backend}.{key}"), value))
 }
 
-async fn has_everything(options: NodeOptions) {
+async fn assert_complete(options: NodeOptions) {
     let node = Node::start(options).await;
     for (client, is_again) in [("away", false), ("busy", true)] {
-        let (mut client, connack) = Raw::connect_with_answer(node.mqtt(), &Connect::v5(client).persistent()).await;
+        let (mut client, connack) = Raw::connect_with_ack(node.mqtt(), &Connect::v5(client).persistent()).await;
         assert!(connack.session_present);
         let first = client.receive().await;
         assert_eq!((first.text(), first.dup), ("one", is_again));
@@ -46,45 +46,45 @@ async fn has_everything(options: NodeOptions) {
 }
 
 #[tokio::test]
-async fn the_directory_of_the_first_release_opens_whole() {
+async fn disk_store_of_first_release_opens() {
     let directory = tempfile::tempdir().unwrap();
     let data = directory.path().display().to_string();
     let unpacked =
         Command::new("tar").args(["xzf", &released("disk.tar.gz").display().to_string(), "-C", &data]).status();
     assert!(unpacked.unwrap().success());
-    has_everything(options("disk", &[]).set("node.data_dir", &data)).await;
+    assert_complete(options("disk", &[]).set("node.data_dir", &data)).await;
 }
 
 #[tokio::test]
-async fn the_keys_of_the_first_release_open_whole() {
+async fn redis_keys_of_first_release_open() {
     let server = redis::Server::start();
     for command in statements("redis.txt").lines() {
         let answer = server.tell(command);
         assert!(!answer.starts_with('-'), "{command}: {answer}");
     }
-    has_everything(options("redis", &[("address", &server.address())])).await;
+    assert_complete(options("redis", &[("address", &server.address())])).await;
 }
 
 #[tokio::test]
-async fn the_tables_of_the_first_release_open_whole() {
+async fn sql_tables_of_first_release_open() {
     let server = Server::start(Kind::Postgres);
     assert!(server.ask(&statements("postgres.sql")));
     let database = [("address", &*server.address()), ("user", "brokerd"), ("database", "postgres")];
-    has_everything(options("postgres", &database)).await;
+    assert_complete(options("postgres", &database)).await;
     let server = Server::start(Kind::Mariadb);
     assert!(server.ask(&format!("CREATE DATABASE released; USE released; {}", statements("mysql.sql"))));
     let database = [("address", &*server.address()), ("user", "root"), ("database", "released")];
-    has_everything(options("mysql", &database)).await;
+    assert_complete(options("mysql", &database)).await;
 }
 
 /// `one` and `two` wait in a bridge to an MQTT broker, and in one to a webhook.
 #[tokio::test]
-async fn the_queues_of_released_bridges_open_whole() {
+async fn queues_of_released_bridges_open() {
     let directory = tempfile::tempdir().unwrap();
     let data = directory.path().display().to_string();
     let archive = concat!(env!("CARGO_MANIFEST_DIR"), "/released/fe899f6/bridges.tar.gz");
     assert!(Command::new("tar").args(["xzf", archive, "-C", &data]).status().unwrap().success());
-    let (cloud, mut shop) = (OtherBroker::start().await, Webhook::start().await);
+    let (cloud, mut shop) = (MockBroker::start().await, Webhook::start().await);
     let mut options = options("disk", &[]).set("node.data_dir", &data);
     for (name, address) in
         [("cloud", format!("mqtt://{}", cloud.address())), ("shop", format!("http://{}/in", shop.address()))]
@@ -97,7 +97,7 @@ async fn the_queues_of_released_bridges_open_whole() {
     let (mut visit, mut posted) = (cloud.accept(&[]).await, Vec::new());
     while posted.len() < 3 {
         posted.extend(shop.messages().await);
-        shop.answer(200).await;
+        shop.respond(200).await;
     }
     for (text, posted) in ["one", "two", "three"].into_iter().zip(posted) {
         let message = visit.message().await.unwrap();

@@ -6,19 +6,19 @@ use clap::Args;
 use files::durations::duration;
 
 use super::steps::{fleet, settle};
+use crate::batch::{Batch, BatchResult, ConnectOnly};
 use crate::failure::Failure;
-use crate::place::{Place, PlaceArgs};
-use crate::process::{Broker, need_open_files};
+use crate::process::{Broker, raise_fd_limit};
 use crate::progress::Progress;
 use crate::report::Report;
-use crate::visits::{Greeting, Visited, Visits};
+use crate::target::{Target, TargetArgs};
 
 /// Open and hold connections; measure the connection rate and cost per connection
 #[derive(Args, Clone, Debug)]
 #[command(after_help = "Example: brokerctl bench conn --connections 10000 --rate 1000 --pid $(pidof brokerd)")]
 pub struct Conn {
     #[command(flatten)]
-    pub(crate) place: PlaceArgs,
+    pub(crate) place: TargetArgs,
     /// Number of connections
     #[arg(long, default_value_t = 10_000, value_parser = clap::value_parser!(u32).range(1..=10_000_000))]
     connections: u32,
@@ -35,7 +35,7 @@ pub struct Conn {
 #[command(after_help = "Example: brokerctl bench idle --connections 15000 --pid $(pidof brokerd)")]
 pub struct Idle {
     #[command(flatten)]
-    pub(crate) place: PlaceArgs,
+    pub(crate) place: TargetArgs,
     /// Number of connections
     #[arg(long, default_value_t = 10_000, value_parser = clap::value_parser!(u32).range(1..=10_000_000))]
     connections: u32,
@@ -49,57 +49,57 @@ pub struct Idle {
 #[command(after_help = "Example: brokerctl bench storm --connections 10000")]
 pub struct Storm {
     #[command(flatten)]
-    pub(crate) place: PlaceArgs,
+    pub(crate) place: TargetArgs,
     /// Number of connections
     #[arg(long, default_value_t = 10_000, value_parser = clap::value_parser!(u32).range(1..=10_000_000))]
     connections: u32,
 }
 
-fn connected(report: Report, visited: &Visited) -> Report {
+fn add_connect_stats(report: Report, visited: &BatchResult) -> Report {
     report
-        .with_figure("seconds", visited.elapsed() as f64 / 1e9)
+        .with_float("seconds", visited.elapsed() as f64 / 1e9)
         .with_rate("connections_per_s", visited.done as u64, visited.elapsed())
         .with_percentiles("connect", &visited.connect)
 }
 
 impl Conn {
-    pub(crate) fn run(&self, place: &Place) -> Result<Report, Failure> {
-        need_open_files(self.connections as usize)?;
-        let (broker, mut fleet, mut progress) = (Broker::of(&place.pids)?, fleet()?, Progress::new());
+    pub(crate) fn run(&self, place: &Target) -> Result<Report, Failure> {
+        raise_fd_limit(self.connections as usize)?;
+        let (broker, mut fleet, mut progress) = (Broker::new(&place.pids)?, fleet()?, Progress::new());
         let (dials, ids, all) = (std::slice::from_ref(&place.any), format!("{}-", place.name), self.connections);
         let visits =
-            Visits { rate: self.rate, window: self.window as usize, ..place.visits(dials, &ids, 0, all as usize) };
+            Batch { rate: self.rate, window: self.window as usize, ..place.batch(dials, &ids, 0, all as usize) };
         let before = broker.cpu();
         let mut tick = |done| progress.draw("connections", done as u64, all.into());
-        let visited = visits.run(&mut fleet, &mut Greeting, &mut tick)?.complete()?;
+        let visited = visits.run(&mut fleet, &mut ConnectOnly, &mut tick)?.ensure_complete()?;
         let cpu = broker.cpu().zip(before).map(|(after, before)| after.saturating_sub(before));
-        let report = connected(Report::of("conn").with("connections", all), &visited);
+        let report = add_connect_stats(Report::new("conn").with("connections", all), &visited);
         Ok(match cpu {
-            Some(cpu) => report.with_figure("cpu_us_per_connection", cpu as f64 / 1000.0 / f64::from(all)),
+            Some(cpu) => report.with_float("cpu_us_per_connection", cpu as f64 / 1000.0 / f64::from(all)),
             None => report,
         })
     }
 }
 
 impl Idle {
-    pub(crate) fn run(&self, place: &Place) -> Result<Report, Failure> {
+    pub(crate) fn run(&self, place: &Target) -> Result<Report, Failure> {
         /// Connections opened before measuring, so that the broker's one-time allocations do not count.
-        const WARM: usize = 100;
-        need_open_files(self.connections as usize)?;
-        let (broker, mut fleet, mut progress) = (Broker::of(&place.pids)?, fleet()?, Progress::new());
+        const WARM_UP: usize = 100;
+        raise_fd_limit(self.connections as usize)?;
+        let (broker, mut fleet, mut progress) = (Broker::new(&place.pids)?, fleet()?, Progress::new());
         let dials = std::slice::from_ref(&place.any);
         let memory =
             || broker.memory().ok_or_else(|| Failure::Usage("give --pid to measure the broker's memory".into()));
         memory()?;
         let ids = format!("{}-warm-", place.name);
-        place.visits(dials, &ids, 0, WARM).run(&mut fleet, &mut Greeting, &mut |_| {})?.complete()?;
+        place.batch(dials, &ids, 0, WARM_UP).run(&mut fleet, &mut ConnectOnly, &mut |_| {})?.ensure_complete()?;
         fleet.close_all();
         settle(&mut fleet, self.rest)?;
         let before = memory()?;
         let (ids, all) = (format!("{}-idle-", place.name), self.connections);
         let mut tick = |done| progress.draw("connections", done as u64, all.into());
-        let visits = place.visits(dials, &ids, 0, all as usize);
-        let visited = visits.run(&mut fleet, &mut Greeting, &mut tick)?.complete()?;
+        let visits = place.batch(dials, &ids, 0, all as usize);
+        let visited = visits.run(&mut fleet, &mut ConnectOnly, &mut tick)?.ensure_complete()?;
         let mut broken = settle(&mut fleet, self.rest)?;
         let (after, cpu) = (memory()?, broker.cpu());
         broken += settle(&mut fleet, self.rest)?;
@@ -108,40 +108,40 @@ impl Idle {
         settle(&mut fleet, self.rest)?;
         let gone = memory()?;
         let each = |bytes: i64| bytes as f64 / f64::from(all);
-        Ok(connected(Report::of("idle").with("connections", all), &visited)
+        Ok(add_connect_stats(Report::new("idle").with("connections", all), &visited)
             .with("resident_before", before.resident)
             .with("resident_after", after.resident)
             .with("resident_when_they_left", gone.resident)
-            .with_figure("bytes_per_connection", each(after.resident - before.resident))
-            .with_figure("anonymous_per_connection", each(after.anonymous - before.anonymous))
-            .with_figure("cpu_cores_idle", idle as f64 / self.rest.as_nanos() as f64)
+            .with_float("bytes_per_connection", each(after.resident - before.resident))
+            .with_float("anonymous_per_connection", each(after.anonymous - before.anonymous))
+            .with_float("cpu_cores_idle", idle as f64 / self.rest.as_nanos() as f64)
             .with_fault("broken_connections", broken, true))
     }
 }
 
 impl Storm {
-    pub(crate) fn run(&self, place: &Place) -> Result<Report, Failure> {
+    pub(crate) fn run(&self, place: &Target) -> Result<Report, Failure> {
         // The old connections are closed before the new ones open, so the limit need not cover both.
-        need_open_files(self.connections as usize)?;
-        let (broker, mut fleet, mut progress) = (Broker::of(&place.pids)?, fleet()?, Progress::new());
+        raise_fd_limit(self.connections as usize)?;
+        let (broker, mut fleet, mut progress) = (Broker::new(&place.pids)?, fleet()?, Progress::new());
         let (dials, ids, all) = (std::slice::from_ref(&place.any), format!("{}-", place.name), self.connections);
         let mut tick = |done| progress.draw("connections", done as u64, all.into());
-        let visits = place.visits(dials, &ids, 0, all as usize);
-        visits.run(&mut fleet, &mut Greeting, &mut tick)?.complete()?;
+        let visits = place.batch(dials, &ids, 0, all as usize);
+        visits.run(&mut fleet, &mut ConnectOnly, &mut tick)?.ensure_complete()?;
         fleet.close_all();
         let before = broker.cpu();
         let mut tick = |done| progress.draw("back", done as u64, all.into());
-        let visits = Visits { window: all as usize, retries: true, ..visits };
-        let visited = visits.run(&mut fleet, &mut Greeting, &mut tick)?;
+        let visits = Batch { window: all as usize, retries: true, ..visits };
+        let visited = visits.run(&mut fleet, &mut ConnectOnly, &mut tick)?;
         let cpu = broker.cpu().zip(before).map(|(after, before)| after.saturating_sub(before));
-        let nearly_all = (visited.nearly_all - visited.from) as f64 / 1e6;
-        let report = connected(Report::of("storm").with("connections", all), &visited)
-            .with_figure("back_99_percent_ms", nearly_all)
-            .with_figure("back_all_ms", visited.elapsed() as f64 / 1e6)
+        let nearly_all = (visited.p99_done_at - visited.from) as f64 / 1e6;
+        let report = add_connect_stats(Report::new("storm").with("connections", all), &visited)
+            .with_float("back_99_percent_ms", nearly_all)
+            .with_float("back_all_ms", visited.elapsed() as f64 / 1e6)
             .with("attempts_that_failed", visited.failed)
             .with_fault("never_back", (all as usize - visited.done) as u64, true);
         Ok(match cpu {
-            Some(cpu) => report.with_figure("cpu_us_per_connection", cpu as f64 / 1000.0 / f64::from(all)),
+            Some(cpu) => report.with_float("cpu_us_per_connection", cpu as f64 / 1000.0 / f64::from(all)),
             None => report,
         })
     }

@@ -9,13 +9,13 @@ use files::durations::duration;
 use tokio::signal::unix::{SignalKind, signal};
 
 use super::steps::fleet;
-use crate::devices::{Devices as Crowd, Which};
-use crate::dial::Keep;
+use crate::devices::{DeviceRange, Devices as Crowd};
+use crate::dial::SessionMode;
 use crate::failure::Failure;
-use crate::place::{Place, PlaceArgs};
-use crate::process::{need_open_files, now};
+use crate::process::{now, raise_fd_limit};
 use crate::progress::Progress;
 use crate::report::Report;
+use crate::target::{Target, TargetArgs};
 
 /// Keep devices connected: each fails over to another target when its connection drops
 ///
@@ -27,7 +27,7 @@ use crate::report::Report;
   brokerctl bench pub --name d --topics 10000 --qos 1 --target b1:1883,b2:1883")]
 pub struct Devices {
     #[command(flatten)]
-    pub(crate) place: PlaceArgs,
+    pub(crate) place: TargetArgs,
     /// Number of devices
     #[arg(long, default_value_t = 10_000, value_parser = clap::value_parser!(u32).range(1..=10_000_000))]
     devices: u32,
@@ -50,11 +50,11 @@ pub struct Devices {
 }
 
 impl Devices {
-    pub(crate) fn run(&self, place: &Place) -> Result<Report, Failure> {
-        need_open_files(self.devices as usize)?;
-        let (mut fleet, mut progress, is_over) = (fleet()?, Progress::new(), interrupted()?);
-        let which = Which { first: self.first, step: self.step, count: self.devices as usize };
-        let keep = if self.persistent { Keep::Session } else { Keep::Nothing };
+    pub(crate) fn run(&self, place: &Target) -> Result<Report, Failure> {
+        raise_fd_limit(self.devices as usize)?;
+        let (mut fleet, mut progress, is_over) = (fleet()?, Progress::new(), stop_flag()?);
+        let which = DeviceRange { first: self.first, step: self.step, count: self.devices as usize };
+        let keep = if self.persistent { SessionMode::Persistent } else { SessionMode::Clean };
         let mut crowd = Crowd::new(place, which, keep, self.window as usize);
         let (start, all) = (now(), u64::from(self.devices));
         let end = self.duration.map_or(u64::MAX, |time| start.saturating_add(time.as_nanos() as u64));
@@ -63,23 +63,23 @@ impl Devices {
             progress.draw("devices", crowd.ready as u64, all);
         }
         let missing = all - crowd.ready as u64;
-        let report = Report::of("devices")
+        let report = Report::new("devices")
             .with("devices", all)
-            .with_figure("all_ready_after_seconds", crowd.complete.map_or(0.0, |at| (at - start) as f64 / 1e9))
+            .with_float("all_ready_after_seconds", crowd.all_ready_at.map_or(0.0, |at| (at - start) as f64 / 1e9))
             .with_fault("not_connected", missing, true)
             .with_fault("lost_sessions", crowd.lost_sessions, true)
             .with("attempts_that_failed", crowd.failed)
             .with("broken_connections", crowd.broken)
             .with("commands", crowd.commands.len())
-            .with("repeated_commands", crowd.repeated)
+            .with("repeated_commands", crowd.duplicates)
             .with_percentiles("suback", &crowd.suback)
             .with_percentiles("command", &crowd.command);
-        Ok(report.with_percentiles("back", &crowd.back))
+        Ok(report.with_percentiles("back", &crowd.reconnect))
     }
 }
 
 /// Becomes true with Ctrl+C or SIGTERM.
-fn interrupted() -> Result<Arc<AtomicBool>, Failure> {
+fn stop_flag() -> Result<Arc<AtomicBool>, Failure> {
     let failed = |error: std::io::Error| Failure::Failed(format!("cannot listen for signals: {error}"));
     let runtime = tokio::runtime::Builder::new_current_thread().enable_io().build().map_err(failed)?;
     let (mut interrupt, mut terminate) = {

@@ -6,21 +6,21 @@ use clap::Args;
 use files::durations::duration;
 
 use super::steps::fleet;
-use crate::dial::Dial;
+use crate::batch::{Batch, BatchResult, ConnectOnly};
+use crate::dial::Dialer;
 use crate::failure::Failure;
 use crate::fleet::Fleet;
-use crate::place::{Place, PlaceArgs};
-use crate::process::{Broker, need_open_files, now};
+use crate::process::{Broker, now, raise_fd_limit};
 use crate::progress::Progress;
 use crate::report::Report;
-use crate::visits::{Greeting, Visited, Visits};
+use crate::target::{Target, TargetArgs};
 
 /// Connect and disconnect repeatedly
 #[derive(Args, Clone, Debug)]
 #[command(after_help = "Example: brokerctl bench churn --window 50 --duration 10s --pid $(pidof brokerd)")]
 pub struct Churn {
     #[command(flatten)]
-    pub(crate) place: PlaceArgs,
+    pub(crate) place: TargetArgs,
     #[command(flatten)]
     pace: PaceArgs,
 }
@@ -30,7 +30,7 @@ pub struct Churn {
 #[command(after_help = "Example: brokerctl bench tls --target localhost:8883 --tls-ca cert.pem --resume")]
 pub struct Tls {
     #[command(flatten)]
-    pub(crate) place: PlaceArgs,
+    pub(crate) place: TargetArgs,
     #[command(flatten)]
     pace: PaceArgs,
     /// Resume the TLS session of the previous connection
@@ -58,65 +58,70 @@ struct PaceArgs {
 }
 
 impl PaceArgs {
-    fn come_and_go(&self, place: &Place, dials: &[Dial], fleet: &mut Fleet) -> Result<(Visited, Option<u64>), Failure> {
-        need_open_files(self.window as usize)?;
-        let (broker, mut progress, ids) = (Broker::of(&place.pids)?, Progress::new(), format!("{}-", place.name));
+    fn churn(
+        &self,
+        place: &Target,
+        dials: &[Dialer],
+        fleet: &mut Fleet,
+    ) -> Result<(BatchResult, Option<u64>), Failure> {
+        raise_fd_limit(self.window as usize)?;
+        let (broker, mut progress, ids) = (Broker::new(&place.pids)?, Progress::new(), format!("{}-", place.name));
         let nanoseconds = |time: Duration| time.as_nanos() as u64;
-        let visits = Visits {
-            leaves: true,
+        let visits = Batch {
+            disconnects: true,
             window: self.window as usize,
             rate: self.rate,
-            ..place.visits(dials, &ids, 0, usize::MAX)
+            ..place.batch(dials, &ids, 0, usize::MAX)
         };
         if self.count.is_none() {
             let until = now() + nanoseconds(self.warm_up);
-            Visits { until, ..visits }.run(fleet, &mut Greeting, &mut |_| {})?.complete()?;
+            Batch { until, ..visits }.run(fleet, &mut ConnectOnly, &mut |_| {})?.ensure_complete()?;
         }
         let (start, before) = (now(), broker.cpu());
         let visits = match self.count {
-            Some(count) => Visits { count: count as usize, ..visits },
-            None => Visits { until: start + nanoseconds(self.duration), ..visits },
+            Some(count) => Batch { count: count as usize, ..visits },
+            None => Batch { until: start + nanoseconds(self.duration), ..visits },
         };
         let mut tick = |done: usize| match self.count {
             Some(count) => progress.draw("connections", done as u64, count),
             None => progress.draw("of the time", now() - start, nanoseconds(self.duration)),
         };
-        let visited = visits.run(fleet, &mut Greeting, &mut tick)?.complete()?;
+        let visited = visits.run(fleet, &mut ConnectOnly, &mut tick)?.ensure_complete()?;
         let cpu = broker.cpu().zip(before).map(|(after, before)| after.saturating_sub(before));
         Ok((visited, cpu))
     }
 }
 
-fn report(scenario: &str, window: u32, (visited, cpu): &(Visited, Option<u64>)) -> Report {
-    let report = Report::of(scenario)
+fn report(scenario: &str, window: u32, (visited, cpu): &(BatchResult, Option<u64>)) -> Report {
+    let report = Report::new(scenario)
         .with("window", window)
-        .with_figure("seconds", visited.elapsed() as f64 / 1e9)
+        .with_float("seconds", visited.elapsed() as f64 / 1e9)
         .with("connections", visited.done)
         .with_rate("connections_per_s", visited.done as u64, visited.elapsed())
         .with_percentiles("connect", &visited.connect);
     match cpu {
-        Some(cpu) => report.with_figure("cpu_us_per_connection", *cpu as f64 / 1000.0 / visited.done.max(1) as f64),
+        Some(cpu) => report.with_float("cpu_us_per_connection", *cpu as f64 / 1000.0 / visited.done.max(1) as f64),
         None => report,
     }
 }
 
 impl Churn {
-    pub(crate) fn run(&self, place: &Place) -> Result<Report, Failure> {
-        let done = self.pace.come_and_go(place, std::slice::from_ref(&place.any), &mut fleet()?)?;
+    pub(crate) fn run(&self, place: &Target) -> Result<Report, Failure> {
+        let done = self.pace.churn(place, std::slice::from_ref(&place.any), &mut fleet()?)?;
         Ok(report("churn", self.pace.window, &done))
     }
 }
 
 impl Tls {
-    pub(crate) fn run(&self, place: &Place) -> Result<Report, Failure> {
+    pub(crate) fn run(&self, place: &Target) -> Result<Report, Failure> {
         if place.any.tls.is_none() {
             return Err(Failure::Usage("give --tls-ca with the certificates to trust".into()));
         }
         // A session ticket is used only once, so each slot in the window has its own TLS configuration.
-        let dial = |_| Ok(Dial { tls: self.place.secure(self.resume)?, ..place.any.clone() });
+        let dial = |_| Ok(Dialer { tls: self.place.tls_options(self.resume)?, ..place.any.clone() });
         let dials = (0..self.pace.window).map(dial).collect::<Result<Vec<_>, Failure>>()?;
         let mut fleet = fleet()?;
-        let done = self.pace.come_and_go(place, &dials, &mut fleet)?;
+        let done = self.pace.churn(place, &dials, &mut fleet)?;
         let handshakes = fleet.handshakes();
         Ok(report("tls", self.pace.window, &done)
             .with("full_handshakes", handshakes.full)

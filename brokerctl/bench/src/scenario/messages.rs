@@ -4,8 +4,8 @@ use clap::Args;
 
 use crate::failure::Failure;
 use crate::load::LoadArgs;
-use crate::place::{Place, PlaceArgs};
 use crate::report::Report;
+use crate::target::{Target, TargetArgs};
 use crate::traffic::{Filter, Filters, Plan, run, summary};
 
 type Parties = (u32, u32, Filters);
@@ -15,7 +15,7 @@ type Parties = (u32, u32, Filters);
 #[command(after_help = "Example: brokerctl bench pub --publishers 10 --qos 1 --window 100 --duration 10s")]
 pub struct Pub {
     #[command(flatten)]
-    pub(crate) place: PlaceArgs,
+    pub(crate) place: TargetArgs,
     #[command(flatten)]
     load: LoadArgs,
     /// Number of publishers
@@ -37,7 +37,7 @@ pub struct Pub {
     --pub-target 127.0.0.1:1881 --sub-target 127.0.0.1:1882")]
 pub struct P2p {
     #[command(flatten)]
-    pub(crate) place: PlaceArgs,
+    pub(crate) place: TargetArgs,
     #[command(flatten)]
     pub(crate) load: LoadArgs,
     /// Number of publisher/subscriber pairs
@@ -56,7 +56,7 @@ pub struct P2p {
 #[command(after_help = "Example: brokerctl bench fanout --publishers 5 --subscribers 1000 --rate 250")]
 pub struct Fanout {
     #[command(flatten)]
-    pub(crate) place: PlaceArgs,
+    pub(crate) place: TargetArgs,
     #[command(flatten)]
     load: LoadArgs,
     /// Number of publishers
@@ -75,7 +75,7 @@ pub struct Fanout {
     --qos 1 --window 100 --acks-only")]
 pub struct Fanin {
     #[command(flatten)]
-    pub(crate) place: PlaceArgs,
+    pub(crate) place: TargetArgs,
     #[command(flatten)]
     load: LoadArgs,
     /// Number of publishers
@@ -91,7 +91,7 @@ pub struct Fanin {
 #[command(after_help = "Example: brokerctl bench shared --publishers 500 --subscribers 5 --qos 1 --rate 20000")]
 pub struct Shared {
     #[command(flatten)]
-    pub(crate) place: PlaceArgs,
+    pub(crate) place: TargetArgs,
     #[command(flatten)]
     load: LoadArgs,
     /// Number of publishers
@@ -103,60 +103,60 @@ pub struct Shared {
 }
 
 /// Maximum number of checked flows, from a publisher to a subscriber. Each takes about 50 bytes of this process.
-const FLOWS: u64 = 20_000_000;
+const MAX_FLOWS: u64 = 20_000_000;
 /// Topic numbers have eight digits.
-const TOPICS: u32 = 99_999_999;
+const MAX_TOPICS: u32 = 99_999_999;
 
-fn carry_out(plan: &Plan, place: &Place) -> Result<Report, Failure> {
-    let is_paired = matches!(plan.filters, Filters::Own(_));
-    if !is_paired && plan.publishers as u64 * plan.subscribers as u64 > FLOWS {
-        return Err(Failure::Usage(format!("publishers times subscribers is over {FLOWS}: use fewer")));
+fn run_plan(plan: &Plan, place: &Target) -> Result<Report, Failure> {
+    let is_paired = matches!(plan.filters, Filters::Paired(_));
+    if !is_paired && plan.publishers as u64 * plan.subscribers as u64 > MAX_FLOWS {
+        return Err(Failure::Usage(format!("publishers times subscribers is over {MAX_FLOWS}: use fewer")));
     }
     Ok(summary(plan, &run(plan, place)?))
 }
 
 impl Pub {
-    pub(crate) fn run(&self, place: &Place) -> Result<Report, Failure> {
-        let mut plan = self.load.plan("pub", place, (self.publishers, 0, Filters::Own(Filter::Exact)));
+    pub(crate) fn run(&self, place: &Target) -> Result<Report, Failure> {
+        let mut plan = self.load.plan("pub", place, (self.publishers, 0, Filters::Paired(Filter::Exact)));
         plan.topics = self.topics.unwrap_or(self.publishers);
         plan.retain = self.retain;
-        carry_out(&plan, place)
+        run_plan(&plan, place)
     }
 }
 
 impl P2p {
-    pub(crate) fn run(&self, place: &Place) -> Result<Report, Failure> {
-        self.carry_out("p2p", place)
+    pub(crate) fn run(&self, place: &Target) -> Result<Report, Failure> {
+        self.run_as("p2p", place)
     }
 
-    pub(crate) fn carry_out(&self, scenario: &'static str, place: &Place) -> Result<Report, Failure> {
-        let parties: Parties = (self.pairs, self.pairs, Filters::Own(self.filter));
+    pub(crate) fn run_as(&self, scenario: &'static str, place: &Target) -> Result<Report, Failure> {
+        let parties: Parties = (self.pairs, self.pairs, Filters::Paired(self.filter));
         let mut plan = self.load.plan(scenario, place, parties);
         plan.topics = self.pairs.saturating_mul(self.topics);
-        if plan.topics > TOPICS {
-            return Err(Failure::Usage(format!("pairs times topics is over {TOPICS}: use fewer")));
+        if plan.topics > MAX_TOPICS {
+            return Err(Failure::Usage(format!("pairs times topics is over {MAX_TOPICS}: use fewer")));
         }
-        carry_out(&plan, place)
+        run_plan(&plan, place)
     }
 }
 
 impl Fanout {
-    pub(crate) fn run(&self, place: &Place) -> Result<Report, Failure> {
+    pub(crate) fn run(&self, place: &Target) -> Result<Report, Failure> {
         let parties: Parties = (self.publishers, self.subscribers, Filters::Each);
-        carry_out(&self.load.plan("fanout", place, parties), place)
+        run_plan(&self.load.plan("fanout", place, parties), place)
     }
 }
 
 impl Fanin {
-    pub(crate) fn run(&self, place: &Place) -> Result<Report, Failure> {
+    pub(crate) fn run(&self, place: &Target) -> Result<Report, Failure> {
         let parties: Parties = (self.publishers, self.subscribers, Filters::All);
-        carry_out(&self.load.plan("fanin", place, parties), place)
+        run_plan(&self.load.plan("fanin", place, parties), place)
     }
 }
 
 impl Shared {
-    pub(crate) fn run(&self, place: &Place) -> Result<Report, Failure> {
+    pub(crate) fn run(&self, place: &Target) -> Result<Report, Failure> {
         let parties: Parties = (self.publishers, self.subscribers, Filters::Shared);
-        carry_out(&self.load.plan("shared", place, parties), place)
+        run_plan(&self.load.plan("shared", place, parties), place)
     }
 }

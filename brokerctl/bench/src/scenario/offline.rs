@@ -6,19 +6,19 @@ use std::time::Duration;
 use clap::{Args, Subcommand};
 use mqtt::{Qos, Version};
 
-use crate::dial::Keep;
+use crate::batch::{Batch, BatchResult, ConnectOnly, Script};
+use crate::dial::SessionMode;
 use crate::failure::Failure;
-use crate::figures::Durations;
 use crate::fleet::Fleet;
-use crate::place::{Place, PlaceArgs};
-use crate::process::{Broker, need_open_files};
+use crate::histogram::Durations;
+use crate::process::{Broker, raise_fd_limit};
 use crate::progress::Progress;
 use crate::report::Report;
 use crate::scenario::draining::Draining;
 use crate::subscribing::Subscribing;
+use crate::target::{Target, TargetArgs};
 use crate::template::topic;
 use crate::traffic::{Filter, Filters, Pace, Plan, Until, run, summary};
-use crate::visits::{Errand, Greeting, Visited, Visits};
 
 /// Queue messages for disconnected clients, then deliver them
 #[derive(Clone, Debug, Subcommand)]
@@ -45,7 +45,7 @@ pub enum Offline {
 #[derive(Args, Clone, Debug)]
 pub struct Sessions {
     #[command(flatten)]
-    place: PlaceArgs,
+    place: TargetArgs,
     /// Number of sessions
     #[arg(long, default_value_t = 10_000, value_parser = clap::value_parser!(u32).range(1..=99_999_999))]
     sessions: u32,
@@ -90,7 +90,7 @@ pub struct Drain {
 }
 
 impl Offline {
-    pub(crate) const fn place(&self) -> &PlaceArgs {
+    pub(crate) const fn target(&self) -> &TargetArgs {
         match self {
             Self::Prepare(sessions) | Self::Clear(sessions) => &sessions.place,
             Self::Fill(fill) => &fill.sessions.place,
@@ -98,7 +98,7 @@ impl Offline {
         }
     }
 
-    pub(crate) fn run(&self, place: &Place) -> Result<Report, Failure> {
+    pub(crate) fn run(&self, place: &Target) -> Result<Report, Failure> {
         match self {
             Self::Prepare(sessions) => sessions.prepare(place),
             Self::Fill(fill) => fill.run(place),
@@ -110,71 +110,79 @@ impl Offline {
 
 impl Sessions {
     /// The topic prefix: sessions have a topic each, or all share one.
-    fn prefix(&self, place: &Place) -> String {
+    fn prefix(&self, place: &Target) -> String {
         format!("{}/{}", place.name, if self.fan_out { "all" } else { "each" })
     }
 
     /// Connects each session's client, runs its script and disconnects.
-    fn visit(&self, place: &Place, keep: Keep, errand: &mut dyn Errand, what: &str) -> Result<Visited, Failure> {
-        need_open_files(self.connections as usize)?;
+    fn run_script(
+        &self,
+        place: &Target,
+        keep: SessionMode,
+        errand: &mut dyn Script,
+        what: &str,
+    ) -> Result<BatchResult, Failure> {
+        raise_fd_limit(self.connections as usize)?;
         let fleet = Fleet::new();
         let mut fleet = fleet.map_err(|error| Failure::Failed(format!("epoll: {error}")))?;
         let (dials, ids) = (std::slice::from_ref(&place.subscribe_at), format!("{}-session-", place.name));
         let (all, mut progress) = (self.sessions as usize, Progress::new());
         let visits =
-            Visits { keep, leaves: true, window: self.connections as usize, ..place.visits(dials, &ids, 0, all) };
+            Batch { keep, disconnects: true, window: self.connections as usize, ..place.batch(dials, &ids, 0, all) };
         visits.run(&mut fleet, errand, &mut |done| progress.draw(what, done as u64, all as u64))
     }
 
-    fn prepare(&self, place: &Place) -> Result<Report, Failure> {
-        let broker = Broker::of(&place.pids)?;
+    fn prepare(&self, place: &Target) -> Result<Report, Failure> {
+        let broker = Broker::new(&place.pids)?;
         let before = broker.memory();
         let prefix = self.prefix(place);
         let number_of = |session: usize| if self.fan_out { 0 } else { session as u32 };
         let filters = |session, round| (round == 0).then(|| vec![topic(&prefix, number_of(session))]);
         let mut errand = Subscribing::new(place.any.version, self.qos, 0, &filters);
-        let visited = self.visit(place, Keep::Session, &mut errand, "sessions made")?.complete()?;
-        let mut report = Report::of("offline prepare")
+        let visited =
+            self.run_script(place, SessionMode::Persistent, &mut errand, "sessions made")?.ensure_complete()?;
+        let mut report = Report::new("offline prepare")
             .with("sessions", self.sessions)
-            .with_figure("seconds", visited.elapsed() as f64 / 1e9)
+            .with_float("seconds", visited.elapsed() as f64 / 1e9)
             .with_rate("sessions_per_s", visited.done as u64, visited.elapsed())
             .with_fault("refused_filters", errand.refused, true)
             .with_percentiles("connect", &visited.connect)
             .with_percentiles("subscribe", &errand.durations);
         if let (Some(before), Some(after)) = (before, broker.memory()) {
             let each = (after.resident - before.resident) as f64 / f64::from(self.sessions);
-            report = report.with("resident", after.resident).with_figure("bytes_per_session", each);
+            report = report.with("resident", after.resident).with_float("bytes_per_session", each);
         }
         Ok(report)
     }
 
-    fn clear(&self, place: &Place) -> Result<Report, Failure> {
-        let visited = self.visit(place, Keep::Nothing, &mut Greeting, "sessions ended")?.complete()?;
-        let report = Report::of("offline clear").with("sessions", visited.done);
-        Ok(report.with_figure("seconds", visited.elapsed() as f64 / 1e9))
+    fn clear(&self, place: &Target) -> Result<Report, Failure> {
+        let visited =
+            self.run_script(place, SessionMode::Clean, &mut ConnectOnly, "sessions ended")?.ensure_complete()?;
+        let report = Report::new("offline clear").with("sessions", visited.done);
+        Ok(report.with_float("seconds", visited.elapsed() as f64 / 1e9))
     }
 }
 
 impl Fill {
-    fn run(&self, place: &Place) -> Result<Report, Failure> {
+    fn run(&self, place: &Target) -> Result<Report, Failure> {
         let sessions = &self.sessions;
-        let broker = Broker::of(&place.pids)?;
+        let broker = Broker::new(&place.pids)?;
         let before = broker.memory();
         let plan = Plan {
             scenario: "offline fill",
             // One publisher, so that concurrent fan-outs do not disturb the measurement.
             publishers: if sessions.fan_out { 1 } else { self.publishers as usize },
             subscribers: 0,
-            filters: Filters::Own(Filter::Exact),
+            filters: Filters::Paired(Filter::Exact),
             topics: if sessions.fan_out { 1 } else { sessions.sessions },
             prefix: sessions.prefix(place),
             qos: Qos::from_bits(sessions.qos).unwrap_or_default(),
             size: self.size as usize,
             retain: false,
-            is_hurried: false,
+            acks_only: false,
             pace: Pace::Window(if sessions.fan_out { 1 } else { self.window }),
             until: Until::Count(self.messages),
-            keep: Keep::Nothing,
+            keep: SessionMode::Clean,
             publish_to: place.publish_to.clone(),
             subscribe_at: place.subscribe_at.clone(),
             version: place.any.version,
@@ -184,16 +192,16 @@ impl Fill {
         if let (Some(before), Some(after)) = (before, broker.memory()) {
             let queued = self.messages * if sessions.fan_out { u64::from(sessions.sessions) } else { 1 };
             let each = (after.resident - before.resident) as f64 / queued as f64;
-            report = report.with("resident_before", before.resident).with_figure("bytes_per_queued", each);
+            report = report.with("resident_before", before.resident).with_float("bytes_per_queued", each);
         }
         Ok(report)
     }
 }
 
 impl Drain {
-    fn run(&self, place: &Place) -> Result<Report, Failure> {
+    fn run(&self, place: &Target) -> Result<Report, Failure> {
         let sessions = &self.sessions;
-        let broker = Broker::of(&place.pids)?;
+        let broker = Broker::new(&place.pids)?;
         let (count, fan_out) = (u64::from(sessions.sessions), sessions.fan_out);
         let messages = self.messages;
         let share =
@@ -201,25 +209,25 @@ impl Drain {
         let all: u64 = if fan_out { messages * count } else { messages };
         let mut errand = Draining::new(place.any.version, &share);
         let before = broker.cpu();
-        let visited = sessions.visit(place, Keep::Session, &mut errand, "sessions drained")?;
+        let visited = sessions.run_script(place, SessionMode::Persistent, &mut errand, "sessions drained")?;
         let cpu = broker.cpu().zip(before).map(|(after, before)| after.saturating_sub(before));
         let mut waited = Durations::new();
         waited.add(&visited.connect);
-        let mut report = Report::of("offline drain")
+        let mut report = Report::new("offline drain")
             .with("mqtt", if place.any.version == Version::V5 { "5" } else { "3.1.1" })
             .with("sessions", sessions.sessions)
             .with("connections", sessions.connections)
-            .with_figure("seconds", Duration::from_nanos(visited.elapsed()).as_secs_f64())
+            .with_float("seconds", Duration::from_nanos(visited.elapsed()).as_secs_f64())
             .with("delivered", errand.delivered)
             .with_rate("delivered_per_s", errand.delivered, visited.elapsed())
             .with_fault("lost", all.saturating_sub(errand.delivered), true)
             .with_fault("duplicates", errand.duplicates, sessions.qos == 2)
             .with_fault("out_of_order", errand.out_of_order, true)
-            .with_fault("sessions_not_there", errand.absent, true)
+            .with_fault("sessions_not_there", errand.lost_sessions, true)
             .with_percentiles("connect", &waited);
         if let Some(cpu) = cpu {
             let each = cpu as f64 / 1000.0 / errand.delivered.max(1) as f64;
-            report = report.with_figure("cpu_us_per_delivery", each);
+            report = report.with_float("cpu_us_per_delivery", each);
         }
         Ok(report)
     }

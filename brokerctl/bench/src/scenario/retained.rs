@@ -5,16 +5,16 @@ use mqtt::Version;
 
 use super::steps::fleet;
 use super::subscriptions::acknowledge;
-use crate::dial::Keep;
+use crate::batch::{Batch, Next, Script};
+use crate::dial::SessionMode;
 use crate::failure::Failure;
-use crate::figures::Durations;
-use crate::place::{Place, PlaceArgs};
-use crate::process::{Broker, need_open_files, now};
+use crate::histogram::Durations;
+use crate::process::{Broker, now, raise_fd_limit};
 use crate::progress::Progress;
 use crate::report::Report;
+use crate::target::{Target, TargetArgs};
 use crate::template::{Stamp, topic};
 use crate::traffic::{Filter, Filters, Pace, Plan, Until, run, summary};
-use crate::visits::{Errand, Next, Visits};
 use crate::wire::{self, Packet};
 
 /// Publish retained messages, then receive them all at once
@@ -22,7 +22,7 @@ use crate::wire::{self, Packet};
 #[command(after_help = "Example: brokerctl bench retained --messages 100000 --subscribers 10")]
 pub struct Retained {
     #[command(flatten)]
-    pub(crate) place: PlaceArgs,
+    pub(crate) place: TargetArgs,
     /// Number of retained messages, each with its own topic
     #[arg(long, default_value_t = 10_000, value_parser = clap::value_parser!(u32).range(1..=99_999_999))]
     messages: u32,
@@ -44,31 +44,31 @@ pub struct Retained {
 }
 
 /// Receives the retained messages, and disconnects after the last.
-struct Asking {
+struct Receiving {
     version: Version,
     qos: u8,
     filter: String,
     messages: u32,
     /// By subscriber: the time of SUBSCRIBE, a bit for each message, and the number of messages.
-    had: Vec<(u64, Vec<bool>, u32)>,
+    received: Vec<(u64, Vec<bool>, u32)>,
     delivered: u64,
     duplicates: u64,
     durations: Durations,
 }
 
-impl Errand for Asking {
-    fn greeted(&mut self, number: usize, _: Packet<'_>, out: &mut Vec<u8>) -> Next {
+impl Script for Receiving {
+    fn on_connack(&mut self, number: usize, _: Packet<'_>, out: &mut Vec<u8>) -> Next {
         wire::subscribe(out, self.version, 1, std::slice::from_ref(&self.filter), self.qos);
         let had = vec![false; self.messages as usize];
-        self.had.resize(self.had.len().max(number + 1), (0, vec![], 0));
-        self.had[number] = (now(), had, 0);
+        self.received.resize(self.received.len().max(number + 1), (0, vec![], 0));
+        self.received[number] = (now(), had, 0);
         Next::More
     }
 
-    fn packet(&mut self, number: usize, packet: Packet<'_>, out: &mut Vec<u8>) -> Next {
+    fn on_packet(&mut self, number: usize, packet: Packet<'_>, out: &mut Vec<u8>) -> Next {
         acknowledge(packet, self.version, out);
         let publish = packet.publish(self.version).filter(|_| packet.kind() == 3);
-        let (since, had, count) = &mut self.had[number];
+        let (since, had, count) = &mut self.received[number];
         if let Some(stamp) = publish.and_then(|publish| Stamp::read(publish.payload)) {
             match had.get_mut(stamp.sequence as usize) {
                 Some(had) if !*had => {
@@ -88,47 +88,47 @@ impl Errand for Asking {
 }
 
 impl Retained {
-    fn plan(&self, place: &Place) -> Plan {
+    fn plan(&self, place: &Target) -> Plan {
         Plan {
             scenario: "retained",
             publishers: 1,
             subscribers: 0,
-            filters: Filters::Own(Filter::Exact),
+            filters: Filters::Paired(Filter::Exact),
             topics: self.messages,
             prefix: place.name.clone(),
             qos: mqtt::Qos::from_bits(self.qos).unwrap_or_default(),
             size: self.size as usize,
             retain: true,
-            is_hurried: false,
+            acks_only: false,
             pace: Pace::Window(self.window),
             until: Until::Count(self.messages.into()),
-            keep: Keep::Nothing,
+            keep: SessionMode::Clean,
             publish_to: place.publish_to.clone(),
             subscribe_at: place.subscribe_at.clone(),
             version: place.any.version,
         }
     }
 
-    pub(crate) fn run(&self, place: &Place) -> Result<Report, Failure> {
-        need_open_files(self.subscribers as usize)?;
-        let broker = Broker::of(&place.pids)?;
+    pub(crate) fn run(&self, place: &Target) -> Result<Report, Failure> {
+        raise_fd_limit(self.subscribers as usize)?;
+        let broker = Broker::new(&place.pids)?;
         let plan = self.plan(place);
         let report = summary(&plan, &run(&plan, place)?);
-        let asked = self.ask(place, &broker, report);
+        let asked = self.receive(place, &broker, report);
         if !self.leave {
             self.clear(place)?;
         }
         asked
     }
 
-    fn ask(&self, place: &Place, broker: &Broker, report: Report) -> Result<Report, Failure> {
+    fn receive(&self, place: &Target, broker: &Broker, report: Report) -> Result<Report, Failure> {
         let (messages, all) = (self.messages, u64::from(self.messages) * u64::from(self.subscribers));
-        let mut asking = Asking {
+        let mut asking = Receiving {
             version: place.any.version,
             qos: self.qos,
             filter: format!("{}/+", place.name),
             messages,
-            had: vec![],
+            received: vec![],
             delivered: 0,
             duplicates: 0,
             durations: Durations::new(),
@@ -136,7 +136,7 @@ impl Retained {
         let (mut fleet, mut progress) = (fleet()?, Progress::new());
         let (dials, ids) = (std::slice::from_ref(&place.subscribe_at), format!("{}-sub-", place.name));
         let count = self.subscribers as usize;
-        let visits = Visits { leaves: true, window: count, ..place.visits(dials, &ids, 0, count) };
+        let visits = Batch { disconnects: true, window: count, ..place.batch(dials, &ids, 0, count) };
         let before = broker.cpu();
         let mut tick = |done| progress.draw("subscribers", done as u64, count as u64);
         let visited = visits.run(&mut fleet, &mut asking, &mut tick)?;
@@ -150,19 +150,19 @@ impl Retained {
             .with_percentiles("all_received", &asking.durations);
         let each = |cpu: u64| cpu as f64 / 1000.0 / asking.delivered.max(1) as f64;
         Ok(match cpu {
-            Some(cpu) => report.with_figure("cpu_us_per_delivery", each(cpu)),
+            Some(cpu) => report.with_float("cpu_us_per_delivery", each(cpu)),
             None => report,
         })
     }
 
     /// An empty payload deletes a retained message.
-    fn clear(&self, place: &Place) -> Result<(), Failure> {
+    fn clear(&self, place: &Target) -> Result<(), Failure> {
         let (mut fleet, ids) = (fleet()?, format!("{}-clear-", place.name));
         let mut clearing =
             Clearing { version: place.any.version, prefix: &place.name, next: 0, messages: self.messages };
         let dials = std::slice::from_ref(&place.publish_to);
-        let visits = Visits { leaves: true, ..place.visits(dials, &ids, 0, 1) };
-        visits.run(&mut fleet, &mut clearing, &mut |_| {})?.complete().map(drop)
+        let visits = Batch { disconnects: true, ..place.batch(dials, &ids, 0, 1) };
+        visits.run(&mut fleet, &mut clearing, &mut |_| {})?.ensure_complete().map(drop)
     }
 }
 
@@ -173,11 +173,11 @@ struct Clearing<'a> {
     messages: u32,
 }
 
-impl Errand for Clearing<'_> {
-    fn greeted(&mut self, _: usize, _: Packet<'_>, out: &mut Vec<u8>) -> Next {
+impl Script for Clearing<'_> {
+    fn on_connack(&mut self, _: usize, _: Packet<'_>, out: &mut Vec<u8>) -> Next {
         /// Only the last message of a batch asks for an acknowledgement.
-        const AT_A_TIME: u32 = 500;
-        let to = (self.next + AT_A_TIME).min(self.messages);
+        const BATCH_SIZE: u32 = 500;
+        let to = (self.next + BATCH_SIZE).min(self.messages);
         for number in self.next..to {
             let name = topic(self.prefix, number);
             let qos = if number + 1 == to { mqtt::Qos::AtLeastOnce } else { mqtt::Qos::AtMostOnce };
@@ -190,10 +190,10 @@ impl Errand for Clearing<'_> {
         Next::More
     }
 
-    fn packet(&mut self, number: usize, packet: Packet<'_>, out: &mut Vec<u8>) -> Next {
+    fn on_packet(&mut self, number: usize, packet: Packet<'_>, out: &mut Vec<u8>) -> Next {
         match packet.kind() {
             4 if self.next == self.messages => Next::Done,
-            4 => self.greeted(number, packet, out),
+            4 => self.on_connack(number, packet, out),
             _ => Next::More,
         }
     }

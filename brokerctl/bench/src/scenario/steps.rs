@@ -19,7 +19,7 @@ pub(super) fn settle(fleet: &mut Fleet, time: std::time::Duration) -> Result<u64
             broken += u64::from(matches!(event, Event::Closed(_)));
         });
         turned.map_err(|error| Failure::Failed(format!("epoll: {error}")))?;
-        if fleet.open() == 0 {
+        if fleet.open_count() == 0 {
             pause(std::time::Duration::from_nanos(until.saturating_sub(now())));
         }
     }

@@ -6,14 +6,14 @@ use clap::Args;
 use files::durations::duration;
 
 use super::steps::{fleet, settle};
+use crate::batch::Batch;
 use crate::failure::Failure;
 use crate::fleet::{Event, Fleet};
-use crate::place::{Place, PlaceArgs};
-use crate::process::{Broker, need_open_files, now};
+use crate::process::{Broker, now, raise_fd_limit};
 use crate::progress::Progress;
 use crate::report::Report;
 use crate::subscribing::Subscribing;
-use crate::visits::Visits;
+use crate::target::{Target, TargetArgs};
 use crate::wire::Packet;
 
 /// Subscribe; measure SUBACK latency and memory per subscription
@@ -25,7 +25,7 @@ use crate::wire::Packet;
   brokerctl bench sub --connections 10 --filter 'sensors/#' --listen 1m")]
 pub struct Sub {
     #[command(flatten)]
-    pub(crate) place: PlaceArgs,
+    pub(crate) place: TargetArgs,
     /// Number of subscribers
     #[arg(long, default_value_t = 1000, value_parser = clap::value_parser!(u32).range(1..=10_000_000))]
     connections: u32,
@@ -56,20 +56,20 @@ pub struct Sub {
 }
 
 impl Sub {
-    pub(crate) fn run(&self, place: &Place) -> Result<Report, Failure> {
-        need_open_files(self.connections as usize)?;
-        let (broker, mut fleet, mut progress) = (Broker::of(&place.pids)?, fleet()?, Progress::new());
+    pub(crate) fn run(&self, place: &Target) -> Result<Report, Failure> {
+        raise_fd_limit(self.connections as usize)?;
+        let (broker, mut fleet, mut progress) = (Broker::new(&place.pids)?, fleet()?, Progress::new());
         let (dials, ids) = (std::slice::from_ref(&place.subscribe_at), format!("{}-sub-", place.name));
         let filters = |number: usize, round: usize| self.filters_of(&place.name, number, round);
         let mut errand = Subscribing::new(place.any.version, self.qos, 0, &filters);
         let (before, all) = (broker.memory(), u64::from(self.connections));
-        let visits = Visits { window: self.window as usize, ..place.visits(dials, &ids, 0, self.connections as usize) };
+        let visits = Batch { window: self.window as usize, ..place.batch(dials, &ids, 0, self.connections as usize) };
         let mut tick = |done| progress.draw("subscribers", done as u64, all);
-        let visited = visits.run(&mut fleet, &mut errand, &mut tick)?.complete()?;
-        let mut report = Report::of("sub")
+        let visited = visits.run(&mut fleet, &mut errand, &mut tick)?.ensure_complete()?;
+        let mut report = Report::new("sub")
             .with("connections", self.connections)
             .with("subscriptions", errand.subscribed)
-            .with_figure("seconds", visited.elapsed() as f64 / 1e9)
+            .with_float("seconds", visited.elapsed() as f64 / 1e9)
             .with_rate("subscriptions_per_s", errand.subscribed, visited.elapsed())
             .with_fault("refused_filters", errand.refused, true)
             .with_percentiles("suback", &errand.durations);
@@ -77,7 +77,7 @@ impl Sub {
             settle(&mut fleet, self.rest)?;
             let after = broker.memory().unwrap_or(before);
             let each = (after.resident - before.resident) as f64 / errand.subscribed.max(1) as f64;
-            report = report.with("resident", after.resident).with_figure("bytes_per_subscription", each);
+            report = report.with("resident", after.resident).with_float("bytes_per_subscription", each);
         }
         match self.listen {
             Some(time) => self.listen(&mut fleet, time, report),

@@ -1,6 +1,6 @@
 //! Checks deliveries: each message arrives once, in its publisher's order.
 
-use super::plan::{Filters, Plan, Share};
+use super::plan::{Filters, Partition, Plan};
 use crate::seen::{Arrival, Seen};
 use crate::template::Stamp;
 
@@ -25,11 +25,11 @@ pub(crate) enum Delivery {
 }
 
 impl Deliveries {
-    pub(crate) fn new(plan: &Plan, share: &Share) -> Self {
+    pub(crate) fn new(plan: &Plan, share: &Partition) -> Self {
         let pairs = share.subscribers * share.publishers;
         let (seen, next) = match plan.filters {
             _ if share.subscribers == 0 => (0, 0),
-            Filters::Own(_) => (share.publishers, 0),
+            Filters::Paired(_) => (share.publishers, 0),
             Filters::Each | Filters::All => (pairs, 0),
             Filters::Shared => (share.publishers, pairs),
         };
@@ -41,19 +41,19 @@ impl Deliveries {
     /// Records a message. Also returns the publisher's index in this partition.
     pub(crate) fn record(&mut self, subscriber: usize, stamp: Stamp) -> (Delivery, usize) {
         let publisher = (stamp.publisher as usize).wrapping_sub(self.first_publisher);
-        let is_paired = matches!(self.filters, Filters::Own(_));
+        let is_paired = matches!(self.filters, Filters::Paired(_));
         let is_ours = publisher < self.publishers && (!is_paired || publisher == subscriber);
         if !is_ours {
             return (Delivery::Foreign, 0);
         }
         let pair = subscriber * self.publishers + publisher;
         let flow = match self.filters {
-            Filters::Own(_) | Filters::Shared => publisher,
+            Filters::Paired(_) | Filters::Shared => publisher,
             Filters::Each | Filters::All => pair,
         };
         let arrival = self.seen[flow].record(stamp.sequence);
         let delivery = match (arrival, self.next.get_mut(pair)) {
-            (Arrival::Again, _) => Delivery::Duplicate,
+            (Arrival::Duplicate, _) => Delivery::Duplicate,
             // Some members of a group are ahead of others, but each member sees the publisher's order.
             (_, Some(next)) if stamp.sequence < *next => Delivery::OutOfOrder,
             (_, Some(next)) => {

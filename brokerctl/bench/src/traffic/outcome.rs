@@ -1,6 +1,6 @@
 //! Counts and durations of one thread's messages.
 
-use crate::figures::Durations;
+use crate::histogram::Durations;
 
 /// Counts cover all messages, durations only the measured ones.
 #[derive(Clone, Debug)]
@@ -10,7 +10,7 @@ pub(crate) struct Outcome {
     pub(crate) acknowledged: u64,
     /// Acknowledged with an error code.
     pub(crate) refused: u64,
-    pub(crate) unanswered: u64,
+    pub(crate) unacked: u64,
     /// Deliveries without duplicates.
     pub(crate) delivered: u64,
     pub(crate) duplicates: u64,
@@ -26,9 +26,9 @@ pub(crate) struct Outcome {
     /// From the intended send time to the final acknowledgement.
     pub(crate) ack: Durations,
     /// The longest delay between the intended and the actual send time.
-    pub(crate) late: u64,
+    pub(crate) max_send_delay: u64,
     /// The time of the last acknowledgement or delivery.
-    pub(crate) last: u64,
+    pub(crate) last_event: u64,
 }
 
 impl Outcome {
@@ -38,7 +38,7 @@ impl Outcome {
             sent: 0,
             acknowledged: 0,
             refused: 0,
-            unanswered: 0,
+            unacked: 0,
             delivered: 0,
             duplicates: 0,
             out_of_order: 0,
@@ -48,8 +48,8 @@ impl Outcome {
             unsent: 0,
             latency,
             ack,
-            late: 0,
-            last: 0,
+            max_send_delay: 0,
+            last_event: 0,
         }
     }
 
@@ -57,7 +57,7 @@ impl Outcome {
         self.sent += other.sent;
         self.acknowledged += other.acknowledged;
         self.refused += other.refused;
-        self.unanswered += other.unanswered;
+        self.unacked += other.unacked;
         self.delivered += other.delivered;
         self.duplicates += other.duplicates;
         self.out_of_order += other.out_of_order;
@@ -67,7 +67,7 @@ impl Outcome {
         self.unsent += other.unsent;
         self.latency.add(&other.latency);
         self.ack.add(&other.ack);
-        self.late = self.late.max(other.late);
-        self.last = self.last.max(other.last);
+        self.max_send_delay = self.max_send_delay.max(other.max_send_delay);
+        self.last_event = self.last_event.max(other.last_event);
     }
 }

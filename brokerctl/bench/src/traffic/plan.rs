@@ -3,13 +3,13 @@
 use clap::ValueEnum;
 use mqtt::{Qos, Version};
 
-use crate::dial::{Dial, Keep};
+use crate::dial::{Dialer, SessionMode};
 use crate::template::topic;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Filters {
     /// The topics of the publisher with the same number, by this kind of filter.
-    Own(Filter),
+    Paired(Filter),
     /// All topics, each by its own filter.
     Each,
     /// All topics, by one filter with `+`.
@@ -64,18 +64,18 @@ pub(crate) struct Plan {
     pub(crate) retain: bool,
     pub(crate) pace: Pace,
     /// Whether an acknowledgement frees a place in the window even before the delivery.
-    pub(crate) is_hurried: bool,
+    pub(crate) acks_only: bool,
     pub(crate) until: Until,
     /// Whether the subscribers' sessions outlive their connections.
-    pub(crate) keep: Keep,
-    pub(crate) publish_to: Dial,
-    pub(crate) subscribe_at: Dial,
+    pub(crate) keep: SessionMode,
+    pub(crate) publish_to: Dialer,
+    pub(crate) subscribe_at: Dialer,
     pub(crate) version: Version,
 }
 
 /// The part of a plan that one thread runs.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Share {
+pub(crate) struct Partition {
     pub(crate) first_publisher: usize,
     pub(crate) publishers: usize,
     pub(crate) first_subscriber: usize,
@@ -83,7 +83,7 @@ pub(crate) struct Share {
 }
 
 impl Filter {
-    fn of(self, topic: &str) -> String {
+    fn for_topic(self, topic: &str) -> String {
         match self {
             Self::Exact => topic.to_owned(),
             Self::Plus => format!("+{}", topic.find('/').map_or("", |first| &topic[first..])),
@@ -95,24 +95,24 @@ impl Filter {
 
 impl Plan {
     /// Expected deliveries of one message.
-    pub(crate) const fn copies(&self) -> u64 {
+    pub(crate) const fn fan_out(&self) -> u64 {
         match (self.subscribers, self.filters) {
             (0, _) => 0,
-            (_, Filters::Own(_) | Filters::Shared) => 1,
+            (_, Filters::Paired(_) | Filters::Shared) => 1,
             (subscribers, Filters::Each | Filters::All) => subscribers as u64,
         }
     }
 
     /// Whether threads can run independent sets of publishers and subscribers.
     pub(crate) fn is_divisible(&self) -> bool {
-        self.subscribers == 0 || (matches!(self.filters, Filters::Own(_)) && self.subscribers == self.publishers)
+        self.subscribers == 0 || (matches!(self.filters, Filters::Paired(_)) && self.subscribers == self.publishers)
     }
 
-    pub(crate) fn share(&self, index: usize, threads: usize) -> Share {
+    pub(crate) fn partition(&self, index: usize, threads: usize) -> Partition {
         let part = |all: usize| (all * index / threads, all * (index + 1) / threads - all * index / threads);
         let ((first_publisher, publishers), (first_subscriber, subscribers)) =
             (part(self.publishers), part(self.subscribers));
-        Share { first_publisher, publishers, first_subscriber, subscribers }
+        Partition { first_publisher, publishers, first_subscriber, subscribers }
     }
 
     /// Messages of one publisher. If the count does not divide evenly, the first publishers send one more.
@@ -129,20 +129,20 @@ impl Plan {
     }
 
     pub(crate) fn filters_of(&self, subscriber: usize, round: usize) -> Option<Vec<String>> {
-        const AT_A_TIME: usize = 100;
+        const BATCH_SIZE: usize = 100;
         let all = format!("{}/+", self.prefix);
         match self.filters {
-            Filters::Own(filter) => {
+            Filters::Paired(filter) => {
                 let own = (subscriber..self.topics as usize).step_by(self.publishers);
-                let own = own.skip(round * AT_A_TIME).take(AT_A_TIME);
-                Some(own.map(|number| filter.of(&topic(&self.prefix, number as u32))).collect())
+                let own = own.skip(round * BATCH_SIZE).take(BATCH_SIZE);
+                Some(own.map(|number| filter.for_topic(&topic(&self.prefix, number as u32))).collect())
             }
             Filters::All => (round == 0).then(|| vec![all]),
             Filters::Shared => (round == 0).then(|| vec![format!("$share/bench/{all}")]),
             Filters::Each => {
                 let topics = self.topics as usize;
-                let from = (round * AT_A_TIME).min(topics);
-                let to = (from + AT_A_TIME).min(topics);
+                let from = (round * BATCH_SIZE).min(topics);
+                let to = (from + BATCH_SIZE).min(topics);
                 Some((from..to).map(|number| topic(&self.prefix, number as u32)).collect())
             }
         }

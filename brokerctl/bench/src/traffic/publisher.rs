@@ -3,7 +3,7 @@
 use std::collections::VecDeque;
 
 /// Packet identifiers start at 1.
-const IDS: u64 = 65_535;
+const MAX_ID: u64 = 65_535;
 
 #[derive(Clone, Debug)]
 pub(crate) struct Publisher {
@@ -14,13 +14,13 @@ pub(crate) struct Publisher {
     pub(crate) acknowledged: u64,
     pub(crate) delivered: u64,
     /// Intended send times of unacknowledged messages. 0 marks an acknowledged message after an unacknowledged one.
-    unanswered: VecDeque<u64>,
+    unacked: VecDeque<u64>,
     /// The sequence number of the first entry in `unacked`.
     oldest: u64,
-    limit: u64,
+    receive_max: u64,
     pub(crate) is_open: bool,
     /// Whether it is in the list of publishers that may send.
-    pub(crate) is_listed: bool,
+    pub(crate) is_scheduled: bool,
 }
 
 impl Publisher {
@@ -29,35 +29,45 @@ impl Publisher {
         let unanswered = VecDeque::new();
         let limit = limit as u64;
         let (is_open, is_listed) = (true, false);
-        Self { sent: 0, due: 0, acknowledged: 0, delivered: 0, unanswered, oldest: 0, limit, is_open, is_listed }
+        Self {
+            sent: 0,
+            due: 0,
+            acknowledged: 0,
+            delivered: 0,
+            unacked: unanswered,
+            oldest: 0,
+            receive_max: limit,
+            is_open,
+            is_scheduled: is_listed,
+        }
     }
 
     pub(crate) const fn id(number: u64) -> u16 {
-        (number % IDS) as u16 + 1
+        (number % MAX_ID) as u16 + 1
     }
 
     pub(crate) fn send(&mut self, intended: u64, is_answered: bool) {
         self.sent += 1;
         if is_answered {
-            self.unanswered.push_back(intended.max(1));
+            self.unacked.push_back(intended.max(1));
         }
     }
 
-    pub(crate) fn has_room(&self) -> bool {
-        (self.unanswered.len() as u64) < self.limit
+    pub(crate) fn has_quota(&self) -> bool {
+        (self.unacked.len() as u64) < self.receive_max
     }
 
     /// Returns the intended send time of the acknowledged message, if it was outstanding.
     pub(crate) fn acknowledge(&mut self, id: u16) -> Option<u64> {
-        let offset = (u64::from(id) + IDS - 1 - self.oldest % IDS) % IDS;
-        let slot = self.unanswered.get_mut(offset as usize)?;
+        let offset = (u64::from(id) + MAX_ID - 1 - self.oldest % MAX_ID) % MAX_ID;
+        let slot = self.unacked.get_mut(offset as usize)?;
         let intended = std::mem::take(slot);
         if intended == 0 {
             return None;
         }
         self.acknowledged += 1;
-        while self.unanswered.front() == Some(&0) {
-            self.unanswered.pop_front();
+        while self.unacked.front() == Some(&0) {
+            self.unacked.pop_front();
             self.oldest += 1;
         }
         Some(intended)
@@ -80,19 +90,19 @@ mod tests {
             }
         }
         assert_eq!(publisher.acknowledged, 200_000);
-        assert!(publisher.unanswered.is_empty());
+        assert!(publisher.unacked.is_empty());
     }
 
     #[test]
-    fn a_broker_that_takes_two_at_a_time_gets_no_third() {
+    fn receive_maximum_is_respected() {
         let mut publisher = Publisher::new(2);
         publisher.send(1, true);
-        assert!(publisher.has_room());
+        assert!(publisher.has_quota());
         publisher.send(2, true);
-        assert!(!publisher.has_room());
+        assert!(!publisher.has_quota());
         publisher.acknowledge(2);
-        assert!(!publisher.has_room(), "the window is counted from the oldest");
+        assert!(!publisher.has_quota(), "the window is counted from the oldest");
         publisher.acknowledge(1);
-        assert!(publisher.has_room());
+        assert!(publisher.has_quota());
     }
 }

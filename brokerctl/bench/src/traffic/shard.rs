@@ -5,24 +5,24 @@ use std::time::Duration;
 use mqtt::Qos;
 
 use super::outcome::Outcome;
-use super::plan::{Pace, Plan, Share, Until};
+use super::plan::{Pace, Partition, Plan, Until};
 use super::publisher::Publisher;
 use super::state::Traffic;
 use crate::fleet::Fleet;
+use crate::monitor::Monitor;
 use crate::process::now;
 use crate::template::{Stamp, Template};
-use crate::watch::Watch;
 
 /// A connection with more unwritten bytes than this gets no further messages.
-const UNWRITTEN: usize = 1024 * 1024;
+const MAX_UNWRITTEN: usize = 1024 * 1024;
 /// Nanoseconds to wait for duplicates after the last answer.
 const LINGER: u64 = 100_000_000;
 
 pub(crate) struct Shard<'a> {
     pub(crate) plan: &'a Plan,
-    pub(crate) share: Share,
-    pub(crate) patience: Duration,
-    pub(crate) watch: &'a Watch,
+    pub(crate) share: Partition,
+    pub(crate) timeout: Duration,
+    pub(crate) monitor: &'a Monitor,
 }
 
 impl Shard<'_> {
@@ -37,20 +37,21 @@ impl Shard<'_> {
             let wait = self.send(fleet, &mut traffic, &mut template, time);
             let is_sending = time < traffic.times.end && !self.is_all_sent(&traffic);
             let quiet = time.saturating_sub(heard);
-            let patience = if !is_sending && traffic.is_settled() { LINGER } else { self.patience.as_nanos() as u64 };
+            let patience = if !is_sending && traffic.is_settled() { LINGER } else { self.timeout.as_nanos() as u64 };
             if quiet > patience && (!is_sending || matches!(self.plan.until, Until::Count(_))) {
                 break;
             }
             traffic.clock.0 = usize::MAX;
             let wait = if is_sending { wait.min(50_000_000) } else { 10_000_000 };
-            let turned = fleet.turn(Duration::from_nanos(wait), &mut |key, event, out| traffic.take(key, event, out));
+            let turned =
+                fleet.turn(Duration::from_nanos(wait), &mut |key, event, out| traffic.handle_event(key, event, out));
             turned.map_err(|error| format!("epoll: {error}"))?;
             let answers = traffic.outcome.delivered + traffic.outcome.acknowledged + traffic.outcome.duplicates;
             if answers != count || (is_sending && traffic.is_settled()) {
                 (heard, count) = (time, answers);
             }
-            told = self.tell(&traffic, told);
-            if self.is_stuck(&traffic, fleet) {
+            told = self.report_progress(&traffic, told);
+            if self.is_disconnected(&traffic, fleet) {
                 break;
             }
         }
@@ -62,8 +63,8 @@ impl Shard<'_> {
         Template::new(plan.version, &plan.prefix, plan.qos, plan.retain, plan.size)
     }
 
-    fn is_stuck(&self, traffic: &Traffic, fleet: &Fleet) -> bool {
-        fleet.open() == 0 || traffic.outcome.broken as usize >= self.share.publishers + self.share.subscribers
+    fn is_disconnected(&self, traffic: &Traffic, fleet: &Fleet) -> bool {
+        fleet.open_count() == 0 || traffic.outcome.broken as usize >= self.share.publishers + self.share.subscribers
     }
 
     fn is_all_sent(&self, traffic: &Traffic) -> bool {
@@ -75,10 +76,10 @@ impl Shard<'_> {
         }
     }
 
-    fn tell(&self, traffic: &Traffic, told: (u64, u64)) -> (u64, u64) {
+    fn report_progress(&self, traffic: &Traffic, told: (u64, u64)) -> (u64, u64) {
         let (sent, delivered) = (traffic.outcome.sent, traffic.outcome.delivered);
-        let done = if traffic.copies > 0 { delivered } else { traffic.outcome.acknowledged };
-        self.watch.add(sent - told.0, done - told.1);
+        let done = if traffic.fan_out > 0 { delivered } else { traffic.outcome.acknowledged };
+        self.monitor.add_progress(sent - told.0, done - told.1);
         (sent, done)
     }
 
@@ -91,16 +92,16 @@ impl Shard<'_> {
         // Messages due before the end are still sent if the broker accepts them.
         let wait = match self.plan.pace {
             Pace::Window(_) if traffic.is_over => return u64::MAX,
-            Pace::Rate(rate) => self.fall_due(traffic, rate, time.min(end - 1)),
+            Pace::Rate(rate) => self.mark_due(traffic, rate, time.min(end - 1)),
             Pace::Window(_) => u64::MAX,
         };
-        let mut listed = std::mem::take(&mut traffic.listed);
+        let mut listed = std::mem::take(&mut traffic.scheduled);
         for index in listed.drain(..) {
-            traffic.publishers[index].is_listed = false;
-            self.fill(fleet, traffic, template, index, time);
+            traffic.publishers[index].is_scheduled = false;
+            self.send_batch(fleet, traffic, template, index, time);
         }
-        if traffic.listed.is_empty() {
-            traffic.listed = listed; // keeps its allocation
+        if traffic.scheduled.is_empty() {
+            traffic.scheduled = listed; // keeps its allocation
             wait
         } else {
             wait.min(1_000_000) // a full socket: try again soon
@@ -108,17 +109,17 @@ impl Shard<'_> {
     }
 
     /// Marks the messages that the rate requires by now as due, round-robin over the publishers.
-    fn fall_due(&self, traffic: &mut Traffic, rate: u64, time: u64) -> u64 {
+    fn mark_due(&self, traffic: &mut Traffic, rate: u64, time: u64) -> u64 {
         let publishers = traffic.publishers.len() as u64;
         let elapsed = time.saturating_sub(traffic.times.start);
         let due = self.due(rate, elapsed).min(traffic.total);
         while traffic.due < due {
             let index = (traffic.due % publishers) as usize;
             traffic.publishers[index].due += 1;
-            traffic.list(index);
+            traffic.schedule(index);
             traffic.due += 1;
         }
-        (traffic.times.start + self.intended(rate, due)).saturating_sub(now())
+        (traffic.times.start + self.send_time(rate, due)).saturating_sub(now())
     }
 
     /// Messages of this partition that are due after `elapsed` nanoseconds. [`Self::send_time`] is the inverse.
@@ -127,12 +128,12 @@ impl Shard<'_> {
         (share / self.plan.publishers as u128 / 1_000_000_000) as u64 + 1
     }
 
-    fn intended(&self, rate: u64, number: u64) -> u64 {
+    fn send_time(&self, rate: u64, number: u64) -> u64 {
         let time = u128::from(number) * 1_000_000_000 * self.plan.publishers as u128;
         (time / (u128::from(rate.max(1)) * self.share.publishers as u128)) as u64
     }
 
-    fn fill(&self, fleet: &mut Fleet, traffic: &mut Traffic, template: &mut Template, index: usize, time: u64) {
+    fn send_batch(&self, fleet: &mut Fleet, traffic: &mut Traffic, template: &mut Template, index: usize, time: u64) {
         let key = self.share.subscribers + index;
         let number = self.share.first_publisher + index;
         let is_answered = self.plan.qos != Qos::AtMostOnce;
@@ -140,10 +141,10 @@ impl Shard<'_> {
         let publishers = traffic.publishers.len() as u64;
         let publisher = &mut traffic.publishers[index];
         let before = publisher.sent;
-        while self.may_send(publisher, traffic.copies) && client.unwritten() < UNWRITTEN {
+        while self.may_send(publisher, traffic.fan_out) && client.unwritten() < MAX_UNWRITTEN {
             let intended = match self.plan.pace {
                 Pace::Rate(rate) => {
-                    traffic.times.start + self.intended(rate, publisher.sent * publishers + index as u64)
+                    traffic.times.start + self.send_time(rate, publisher.sent * publishers + index as u64)
                 }
                 Pace::Window(_) => time,
             };
@@ -151,28 +152,28 @@ impl Shard<'_> {
             let topic = self.plan.topic(number, publisher.sent);
             client.out().extend_from_slice(template.stamp(topic, Publisher::id(publisher.sent), stamp));
             publisher.send(intended, is_answered);
-            traffic.outcome.late = traffic.outcome.late.max(time.saturating_sub(intended));
+            traffic.outcome.max_send_delay = traffic.outcome.max_send_delay.max(time.saturating_sub(intended));
         }
         traffic.outcome.sent += publisher.sent - before;
-        if !is_answered && traffic.copies == 0 {
-            traffic.outcome.last = time;
+        if !is_answered && traffic.fan_out == 0 {
+            traffic.outcome.last_event = time;
         }
-        let is_full = client.unwritten() >= UNWRITTEN;
+        let is_full = client.unwritten() >= MAX_UNWRITTEN;
         let waits = publisher.sent < publisher.due && matches!(self.plan.pace, Pace::Rate(_));
-        fleet.flush(key, &mut |key, event, out| traffic.take(key, event, out));
-        let floods = !is_answered && traffic.copies == 0 && matches!(self.plan.pace, Pace::Window(_));
+        fleet.flush(key, &mut |key, event, out| traffic.handle_event(key, event, out));
+        let floods = !is_answered && traffic.fan_out == 0 && matches!(self.plan.pace, Pace::Window(_));
         if is_full || waits || floods {
-            traffic.list(index);
+            traffic.schedule(index);
         }
     }
 
     fn may_send(&self, publisher: &Publisher, copies: u64) -> bool {
-        if !publisher.is_open || !publisher.has_room() || publisher.sent >= publisher.due {
+        if !publisher.is_open || !publisher.has_quota() || publisher.sent >= publisher.due {
             return false;
         }
         let Pace::Window(window) = self.plan.pace else { return true };
         let acknowledged = if self.plan.qos == Qos::AtMostOnce { publisher.sent } else { publisher.acknowledged };
-        let deliveries = if self.plan.is_hurried { None } else { publisher.delivered.checked_div(copies) };
+        let deliveries = if self.plan.acks_only { None } else { publisher.delivered.checked_div(copies) };
         let arrived = deliveries.unwrap_or(publisher.sent);
         publisher.sent - acknowledged.min(arrived) < u64::from(window)
     }

@@ -4,7 +4,7 @@ use mqtt::Qos;
 
 use super::deliveries::{Deliveries, Delivery};
 use super::outcome::Outcome;
-use super::plan::{Pace, Plan, Share, Until};
+use super::plan::{Pace, Partition, Plan, Until};
 use super::publisher::Publisher;
 use crate::fleet::Event;
 use crate::process::now;
@@ -23,7 +23,7 @@ pub(super) struct Times {
 pub(super) struct Traffic {
     pub(super) version: mqtt::Version,
     pub(super) subscribers: usize,
-    pub(super) copies: u64,
+    pub(super) fan_out: u64,
     pub(super) qos: Qos,
     pub(super) publishers: Vec<Publisher>,
     pub(super) deliveries: Deliveries,
@@ -34,14 +34,14 @@ pub(super) struct Traffic {
     pub(super) is_over: bool,
     pub(super) outcome: Outcome,
     /// Publishers that may be able to send.
-    pub(super) listed: Vec<usize>,
+    pub(super) scheduled: Vec<usize>,
     /// The connection whose packets are being handled, and the time, read once for all of them.
     pub(super) clock: (usize, u64),
 }
 
 impl Traffic {
     /// `limits` holds the Receive Maximum for each publisher.
-    pub(super) fn new(plan: &Plan, share: Share, limits: &[u16], start: u64) -> Self {
+    pub(super) fn new(plan: &Plan, share: Partition, limits: &[u16], start: u64) -> Self {
         let times = match plan.until {
             Until::Count(_) => Times { start, measured_from: start, measured_to: u64::MAX, end: u64::MAX },
             Until::Time { warm_up, measured } => {
@@ -59,7 +59,7 @@ impl Traffic {
         let mut traffic = Self {
             version: plan.version,
             subscribers: share.subscribers,
-            copies: plan.copies(),
+            fan_out: plan.fan_out(),
             qos: plan.qos,
             publishers,
             deliveries: Deliveries::new(plan, &share),
@@ -68,18 +68,18 @@ impl Traffic {
             total,
             is_over: false,
             outcome: Outcome::new(),
-            listed: vec![],
+            scheduled: vec![],
             clock: (usize::MAX, 0),
         };
-        (0..share.publishers).for_each(|index| traffic.list(index));
+        (0..share.publishers).for_each(|index| traffic.schedule(index));
         traffic
     }
 
-    pub(super) fn list(&mut self, index: usize) {
+    pub(super) fn schedule(&mut self, index: usize) {
         let publisher = &mut self.publishers[index];
-        if !publisher.is_listed {
-            publisher.is_listed = true;
-            self.listed.push(index);
+        if !publisher.is_scheduled {
+            publisher.is_scheduled = true;
+            self.scheduled.push(index);
         }
     }
 
@@ -90,7 +90,7 @@ impl Traffic {
         self.clock.1
     }
 
-    pub(super) fn take(&mut self, key: usize, event: Event<'_>, out: &mut Vec<u8>) {
+    pub(super) fn handle_event(&mut self, key: usize, event: Event<'_>, out: &mut Vec<u8>) {
         match event {
             Event::Closed(_) => {
                 self.outcome.broken += 1;
@@ -98,13 +98,13 @@ impl Traffic {
                     publisher.is_open = false;
                 }
             }
-            Event::Packet(packet) if key < self.subscribers => self.received(key, packet, out),
-            Event::Packet(packet) => self.answered(key, packet, out),
+            Event::Packet(packet) if key < self.subscribers => self.handle_delivery(key, packet, out),
+            Event::Packet(packet) => self.handle_ack(key, packet, out),
         }
     }
 
     /// Handles a packet for a publisher.
-    fn answered(&mut self, key: usize, packet: Packet<'_>, out: &mut Vec<u8>) {
+    fn handle_ack(&mut self, key: usize, packet: Packet<'_>, out: &mut Vec<u8>) {
         let Some(id) = packet.id() else { return };
         let is_refused = packet.reason() >= 0x80;
         match packet.kind() {
@@ -116,18 +116,18 @@ impl Traffic {
         let Some(publisher) = self.publishers.get_mut(index) else { return };
         let Some(intended) = publisher.acknowledge(id) else { return };
         self.outcome.acknowledged += 1;
-        self.outcome.last = time;
+        self.outcome.last_event = time;
         if is_refused {
             self.outcome.refused += 1;
-            publisher.delivered += self.copies; // a refused message has no deliveries
+            publisher.delivered += self.fan_out; // a refused message has no deliveries
         } else if self.is_measured(intended) {
             self.outcome.ack.record(time.saturating_sub(intended));
         }
-        self.list(index);
+        self.schedule(index);
     }
 
     /// Handles a packet for a subscriber.
-    fn received(&mut self, key: usize, packet: Packet<'_>, out: &mut Vec<u8>) {
+    fn handle_delivery(&mut self, key: usize, packet: Packet<'_>, out: &mut Vec<u8>) {
         if packet.kind() == 6 {
             return packet.id().map_or((), |id| reply(out, 0x70, id));
         }
@@ -149,12 +149,12 @@ impl Traffic {
             Delivery::Good | Delivery::OutOfOrder => {
                 self.outcome.out_of_order += u64::from(delivery == Delivery::OutOfOrder);
                 self.outcome.delivered += 1;
-                self.outcome.last = time;
+                self.outcome.last_event = time;
                 self.publishers[index].delivered += 1;
                 if self.is_measured(stamp.time) {
                     self.outcome.latency.record(time.saturating_sub(stamp.time));
                 }
-                self.list(index);
+                self.schedule(index);
             }
         }
     }
@@ -166,7 +166,7 @@ impl Traffic {
     pub(super) fn is_settled(&self) -> bool {
         let outcome = &self.outcome;
         let is_answered = self.qos == Qos::AtMostOnce || outcome.acknowledged == outcome.sent;
-        is_answered && outcome.delivered >= (outcome.sent - outcome.refused) * self.copies
+        is_answered && outcome.delivered >= (outcome.sent - outcome.refused) * self.fan_out
     }
 
     /// Counts missing messages as lost.
@@ -174,9 +174,9 @@ impl Traffic {
         let outcome = &mut self.outcome;
         outcome.unsent = self.due.saturating_sub(outcome.sent);
         if self.qos != Qos::AtMostOnce {
-            outcome.unanswered = outcome.sent - outcome.acknowledged;
+            outcome.unacked = outcome.sent - outcome.acknowledged;
         }
-        let expected = (outcome.sent - outcome.refused) * self.copies;
+        let expected = (outcome.sent - outcome.refused) * self.fan_out;
         outcome.lost = expected.saturating_sub(outcome.delivered);
         self.outcome
     }

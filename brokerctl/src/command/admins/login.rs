@@ -7,15 +7,15 @@ use crate::failure::Failure;
 
 pub(super) enum Password {
     /// Other users of the machine can read it in the list of processes.
-    Visible(String),
+    Argument(String),
     Stdin,
     Terminal,
 }
 
 impl Password {
-    pub(super) fn of(given: Option<String>, stdin: bool) -> Self {
+    pub(super) fn from_args(given: Option<String>, stdin: bool) -> Self {
         match given {
-            Some(given) => Self::Visible(given),
+            Some(given) => Self::Argument(given),
             None if stdin => Self::Stdin,
             None => Self::Terminal,
         }
@@ -23,8 +23,8 @@ impl Password {
 
     pub(super) fn hash(self, name: &str, err: &mut dyn Write) -> Result<String, Failure> {
         match self {
-            Self::Visible(given) if given.is_empty() => Err(Failure::Usage("the password is empty".into())),
-            Self::Visible(given) => {
+            Self::Argument(given) if given.is_empty() => Err(Failure::Usage("the password is empty".into())),
+            Self::Argument(given) => {
                 writeln!(err, "other users of this machine can read a password in a command: use --stdin in scripts")?;
                 passwd::hash(given.as_bytes())
             }

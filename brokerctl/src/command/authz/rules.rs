@@ -12,7 +12,7 @@ use serde::Serialize;
 use crate::api::Api;
 use crate::args::Format;
 use crate::command::names;
-use crate::command::users::changes::{self, Whose};
+use crate::command::users::changes::{self, TenantArg};
 use crate::failure::Failure;
 use crate::output::json;
 use crate::rules;
@@ -66,7 +66,7 @@ pub(crate) enum Rules {
         /// File with one rule per line
         file: Option<PathBuf>,
         #[command(flatten)]
-        whose: Whose,
+        whose: TenantArg,
     },
     /// Set the rules for all clients, or show them if no file is given
     ///
@@ -84,7 +84,7 @@ pub(crate) enum Rules {
     #[command(after_help = "Examples:
   brokerctl -o json authz rules list
   brokerctl authz rules list --tenant acme")]
-    List(Whose),
+    List(TenantArg),
 }
 
 #[derive(Serialize)]
@@ -100,18 +100,18 @@ struct Document<'a> {
 
 impl Rules {
     pub(crate) async fn run(self, session: &mut Session<'_>) -> Result<(), Failure> {
-        let (kind, name, file, Whose { tenant }) = match self {
-            Self::Client { id, file } => (CLIENT, id, file, Whose::default()),
+        let (kind, name, file, TenantArg { tenant }) = match self {
+            Self::Client { id, file } => (CLIENT, id, file, TenantArg::default()),
             Self::User { name, file, whose } => (USER, name, file, whose),
-            Self::All { file } => (ALL, ALL.to_owned(), file, Whose::default()),
-            Self::List(Whose { tenant }) => return list(session, &tenant).await,
+            Self::All { file } => (ALL, ALL.to_owned(), file, TenantArg::default()),
+            Self::List(TenantArg { tenant }) => return list(session, &tenant).await,
         };
         let Some(file) = file else { return show(session, kind, name, tenant).await };
         let about = IdentityAbout { rules: rules::read(&file)?, ..IdentityAbout::default() };
         if about.rules.is_empty() && kind != ALL {
             let question =
                 IdentityQuestion { name: name.clone(), tenant: tenant.clone(), ..IdentityQuestion::default() };
-            let found = page(&mut Api::connect(&session.global).await?, kind, question).await?;
+            let found = fetch_page(&mut Api::connect(&session.global).await?, kind, question).await?;
             if found.rows.is_empty() {
                 let list = "`brokerctl authz rules list` shows the names that have rules";
                 return Err(Failure::NotFound(format!("{kind} `{name}` has no rules to remove: {list}")));
@@ -125,21 +125,21 @@ impl Rules {
             about: Some(about),
             ..IdentityOrder::default()
         };
-        changes::order(session, order).await
+        changes::apply(session, order).await
     }
 }
 
-fn own(row: &Identity) -> &[String] {
+fn rules_of(row: &Identity) -> &[String] {
     row.about.as_ref().map_or(&[], |about| &about.rules)
 }
 
 fn document<'a>(of: &'a str, row: &'a Identity) -> Document<'a> {
     let name = |kind| (of == kind).then_some(row.name.as_str());
-    Document { of, client_id: name(CLIENT), user: name(USER), rules: own(row) }
+    Document { of, client_id: name(CLIENT), user: name(USER), rules: rules_of(row) }
 }
 
-async fn page(api: &mut Api, kind: &str, question: IdentityQuestion) -> Result<Identities, Failure> {
-    match api.ask_here(Question::Identities(IdentityQuestion { kind: kind.into(), ..question })).await? {
+async fn fetch_page(api: &mut Api, kind: &str, question: IdentityQuestion) -> Result<Identities, Failure> {
+    match api.ask_local(Question::Identities(IdentityQuestion { kind: kind.into(), ..question })).await? {
         Answer::Identities(page) => Ok(page),
         _ => Err(Failure::unexpected()),
     }
@@ -148,15 +148,15 @@ async fn page(api: &mut Api, kind: &str, question: IdentityQuestion) -> Result<I
 async fn show(session: &mut Session<'_>, kind: &str, name: String, tenant: String) -> Result<(), Failure> {
     let mut api = Api::connect(&session.global).await?;
     let question = IdentityQuestion { name: name.clone(), tenant, ..IdentityQuestion::default() };
-    let found = page(&mut api, kind, question).await?;
+    let found = fetch_page(&mut api, kind, question).await?;
     let row = found.rows.into_iter().next().unwrap_or_else(|| Identity { name, ..Identity::default() });
     if session.global.output == Format::Json {
         return json(session.out, &document(kind, &row));
     }
-    if own(&row).is_empty() {
+    if rules_of(&row).is_empty() {
         writeln!(session.err, "no rules")?;
     }
-    for rule in own(&row) {
+    for rule in rules_of(&row) {
         writeln!(session.out, "{}", printable(rule))?;
     }
     Ok(())
@@ -170,8 +170,8 @@ async fn list(session: &mut Session<'_>, tenant: &str) -> Result<(), Failure> {
         let mut after = String::new();
         loop {
             let question = IdentityQuestion { after, tenant: tenant.to_owned(), ..IdentityQuestion::default() };
-            let found = page(&mut api, kind, question).await?;
-            rows.extend(found.rows.into_iter().filter(|row| !own(row).is_empty()).map(|row| (kind, row)));
+            let found = fetch_page(&mut api, kind, question).await?;
+            rows.extend(found.rows.into_iter().filter(|row| !rules_of(row).is_empty()).map(|row| (kind, row)));
             after = found.next;
             if after.is_empty() {
                 break;

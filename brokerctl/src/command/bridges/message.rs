@@ -23,7 +23,7 @@ const NARROW_TABLE: [&str; 3] = ["ID", "TOPIC", "REASON"];
 struct Fields<'a>(Vec<(&'static str, Value<'a>)>);
 
 impl<'a> Fields<'a> {
-    fn of(node: &'a str, row: &'a RejectedMessage) -> Self {
+    fn new(node: &'a str, row: &'a RejectedMessage) -> Self {
         Self(vec![
             ("id", (&row.id).into()),
             ("node", node.into()),
@@ -58,7 +58,7 @@ impl Serialize for Fields<'_> {
 
 /// Prints one message with its payload.
 pub(super) fn show(session: &mut Session<'_>, node: &str, row: &RejectedMessage) -> Result<(), Failure> {
-    let mut fields = Fields::of(node, row);
+    let mut fields = Fields::new(node, row);
     fields.0.push(("truncated", (row.size > row.payload.len() as u64).into()));
     fields.0.push(match std::str::from_utf8(&row.payload) {
         Ok(text) => ("payload", text.into()),
@@ -72,11 +72,11 @@ pub(super) fn show(session: &mut Session<'_>, node: &str, row: &RejectedMessage)
 
 /// Prints a list while its pages arrive.
 pub(super) struct Printer<'a> {
-    to: To<'a>,
+    output: Output<'a>,
     count: u64,
 }
 
-enum To<'a> {
+enum Output<'a> {
     Table(table::Writer<'a>),
     Json(&'a mut dyn Write),
     Csv(&'a mut dyn Write),
@@ -87,16 +87,16 @@ impl<'a> Printer<'a> {
         let to = if session.global.csv {
             if !session.global.no_headers {
                 let empty = RejectedMessage::default();
-                csv::line(session.out, Fields::of("", &empty).0.into_iter().map(|(name, _)| name.into()))?;
+                csv::line(session.out, Fields::new("", &empty).0.into_iter().map(|(name, _)| name.into()))?;
             }
-            To::Csv(&mut *session.out)
+            Output::Csv(&mut *session.out)
         } else if session.global.output == Format::Json {
-            To::Json(&mut *session.out)
+            Output::Json(&mut *session.out)
         } else {
             // The other commands need the whole id.
-            To::Table(session.table(&TABLE).keeping(&NARROW_TABLE).at_least("ID", UUID_LENGTH))
+            Output::Table(session.table(&TABLE).keeping(&NARROW_TABLE).with_min_width("ID", UUID_LENGTH))
         };
-        Ok(Self { to, count: 0 })
+        Ok(Self { output: to, count: 0 })
     }
 
     pub(super) const fn count(&self) -> u64 {
@@ -104,24 +104,24 @@ impl<'a> Printer<'a> {
     }
 
     pub(super) fn push(&mut self, node: &str, row: &RejectedMessage) -> Result<(), Failure> {
-        let fields = Fields::of(node, row);
+        let fields = Fields::new(node, row);
         self.count += 1;
-        match &mut self.to {
-            To::Table(table) => table.push(TABLE.iter().map(|header| fields.cell(header)).collect()),
-            To::Json(out) => {
+        match &mut self.output {
+            Output::Table(table) => table.push(TABLE.iter().map(|header| fields.cell(header)).collect()),
+            Output::Json(out) => {
                 let before = if self.count == 1 { '[' } else { ',' };
                 Ok(write!(out, "{before}\n{}", escaped(&serde_json::to_string(&fields)?))?)
             }
-            To::Csv(out) => csv::line(*out, fields.0.into_iter().map(|(_, value)| value)),
+            Output::Csv(out) => csv::line(*out, fields.0.into_iter().map(|(_, value)| value)),
         }
     }
 
     /// Returns the number of rows.
     pub(super) fn finish(self) -> Result<u64, Failure> {
-        match self.to {
-            To::Table(mut table) => table.flush()?,
-            To::Json(out) => out.write_all(if self.count == 0 { b"[]\n" } else { b"\n]\n" })?,
-            To::Csv(_) => {}
+        match self.output {
+            Output::Table(mut table) => table.flush()?,
+            Output::Json(out) => out.write_all(if self.count == 0 { b"[]\n" } else { b"\n]\n" })?,
+            Output::Csv(_) => {}
         }
         Ok(self.count)
     }

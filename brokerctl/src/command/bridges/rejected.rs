@@ -41,7 +41,7 @@ enum Action {
   brokerctl -o json bridges rejected cloud list")]
     List {
         /// List only messages whose topic matches this filter
-        #[arg(long, value_name = "FILTER", value_parser = topic_filter)]
+        #[arg(long, value_name = "FILTER", value_parser = parse_filter)]
         topic: Option<String>,
     },
     /// Show a rejected message with its reason and payload
@@ -51,7 +51,7 @@ enum Action {
   brokerctl bridges rejected cloud show 0198c5f2-7b1e-8c40-9d2a-5e6f70819a2b")]
     Show {
         /// Id of the message, from `list`
-        #[arg(value_parser = uuid)]
+        #[arg(value_parser = parse_uuid)]
         id: String,
     },
     /// Send rejected messages again
@@ -82,18 +82,18 @@ enum Action {
 #[group(required = true, multiple = false)]
 struct Messages {
     /// Ids of the messages, from `list`
-    #[arg(value_name = "ID", value_parser = uuid)]
+    #[arg(value_name = "ID", value_parser = parse_uuid)]
     ids: Vec<String>,
     /// Select all messages
     #[arg(long)]
     all: bool,
     /// Select the messages whose topic matches this filter
-    #[arg(long, value_name = "FILTER", value_parser = topic_filter)]
+    #[arg(long, value_name = "FILTER", value_parser = parse_filter)]
     topic: Option<String>,
 }
 
 impl Messages {
-    fn order(self, name: String, what: What) -> RejectedOrder {
+    fn into_order(self, name: String, what: What) -> RejectedOrder {
         let Self { mut ids, all, topic } = self;
         // The node counts a message once, so a repeated id would look like a missing one.
         ids.sort_unstable();
@@ -103,13 +103,13 @@ impl Messages {
     }
 }
 
-fn uuid(text: &str) -> Result<String, &'static str> {
+fn parse_uuid(text: &str) -> Result<String, &'static str> {
     let is_hex = text.bytes().all(|byte| byte == b'-' || byte.is_ascii_hexdigit());
     let is_uuid = is_hex && text.split('-').map(str::len).eq([8, 4, 4, 4, 12]);
     is_uuid.then(|| text.to_ascii_lowercase()).ok_or("not a UUID: copy the whole id from the list")
 }
 
-fn topic_filter(text: &str) -> Result<String, &'static str> {
+fn parse_filter(text: &str) -> Result<String, &'static str> {
     mqtt::topic::valid_filter(text).then(|| text.to_owned()).ok_or("not a topic filter, such as 'sensors/#'")
 }
 
@@ -125,14 +125,14 @@ impl Rejected {
                 let ids = vec![id];
                 show(session, RejectedOrder { name, what: What::Show.into(), ids, ..RejectedOrder::default() }).await
             }
-            Action::Retry(messages) => change(session, messages.order(name, What::Retry)).await,
+            Action::Retry(messages) => retry_or_drop(session, messages.into_order(name, What::Retry)).await,
             Action::Drop { messages, yes: false } if messages.ids.is_empty() => {
                 let which = if messages.all { "all" } else { "all matching" };
                 Err(Failure::Usage(format!(
                     "this deletes {which} rejected messages of the bridge `{name}` permanently: add --yes"
                 )))
             }
-            Action::Drop { messages, .. } => change(session, messages.order(name, What::Drop)).await,
+            Action::Drop { messages, .. } => retry_or_drop(session, messages.into_order(name, What::Drop)).await,
         }
     }
 
@@ -171,16 +171,16 @@ async fn list(session: &mut Session<'_>, order: RejectedOrder) -> Result<(), Fai
     let printed = printer.finish()?;
     session.out.flush()?;
     match listed? {
-        End::Limit => writeln!(session.err, "There are more: --limit 0 lists all")?,
-        End::Queue if printed > 0 => {}
-        End::Queue if order.topic.is_empty() => writeln!(session.err, "No rejected messages.")?,
-        End::Queue => writeln!(session.err, "Nothing matches.")?,
+        StopReason::Limit => writeln!(session.err, "There are more: --limit 0 lists all")?,
+        StopReason::EndOfQueue if printed > 0 => {}
+        StopReason::EndOfQueue if order.topic.is_empty() => writeln!(session.err, "No rejected messages.")?,
+        StopReason::EndOfQueue => writeln!(session.err, "Nothing matches.")?,
     }
     Ok(())
 }
 
-enum End {
-    Queue,
+enum StopReason {
+    EndOfQueue,
     Limit,
 }
 
@@ -191,12 +191,12 @@ async fn print_pages(
     first_pages: Vec<(String, RejectedMessages)>,
     limit: u64,
     printer: &mut Printer<'_>,
-) -> Result<End, Failure> {
+) -> Result<StopReason, Failure> {
     for (node, mut page) in first_pages {
         loop {
             for row in &page.rows {
                 if limit > 0 && printer.count() == limit {
-                    return Ok(End::Limit);
+                    return Ok(StopReason::Limit);
                 }
                 printer.push(&node, row)?;
             }
@@ -208,17 +208,17 @@ async fn print_pages(
             page = page_of(api.ask_one(&node, question).await?, &order.name)?.ok_or_else(moved)?;
         }
     }
-    Ok(End::Queue)
+    Ok(StopReason::EndOfQueue)
 }
 
 async fn show(session: &mut Session<'_>, order: RejectedOrder) -> Result<(), Failure> {
     let pages = ask(&mut Api::connect(&session.global).await?, &order).await?;
     let found = pages.iter().find_map(|(node, page)| Some((node, page.rows.first()?)));
-    let (node, row) = found.ok_or_else(|| missing(&order, 1))?;
+    let (node, row) = found.ok_or_else(|| not_in_queue(&order, 1))?;
     message::show(session, node, row)
 }
 
-async fn change(session: &mut Session<'_>, order: RejectedOrder) -> Result<(), Failure> {
+async fn retry_or_drop(session: &mut Session<'_>, order: RejectedOrder) -> Result<(), Failure> {
     let pages = ask(&mut Api::connect(&session.global).await?, &order).await?;
     let count: u64 = pages.iter().map(|(_, page)| page.count).sum();
     let unknown = (order.ids.len() as u64).saturating_sub(count);
@@ -230,10 +230,10 @@ async fn change(session: &mut Session<'_>, order: RejectedOrder) -> Result<(), F
             Format::Table => writeln!(session.out, "{verb} {count} rejected {noun} of the bridge {}", printable(name))?,
         }
     }
-    if unknown > 0 { Err(missing(&order, unknown)) } else { Ok(()) }
+    if unknown > 0 { Err(not_in_queue(&order, unknown)) } else { Ok(()) }
 }
 
-fn missing(order: &RejectedOrder, count: u64) -> Failure {
+fn not_in_queue(order: &RejectedOrder, count: u64) -> Failure {
     let what = match &order.ids[..] {
         [id] => format!("the message `{id}` is"),
         ids => format!("{count} of the {} messages {}", ids.len(), if count == 1 { "is" } else { "are" }),

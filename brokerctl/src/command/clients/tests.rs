@@ -41,7 +41,7 @@ fn rows() -> [(&'static str, Client); 2] {
 }
 
 #[test]
-fn the_table_shows_what_an_operator_looks_for() {
+fn table_shows_default_columns() {
     let expected = "\
 CLIENTID         USERNAME   PEERNAME         NODE  PROTO_VER  CONNECTED  SUBSCRIPTIONS  INFLIGHT  DELIVERED_MSGS  ENQUEUED_MSGS  DROPPED_MSGS
 pump             ada        127.0.0.1:59441  n1    5          true       1              2         4530            4              5
@@ -51,7 +51,7 @@ valve\\u{1b}[31m  undefined  127.0.0.1:59441  n2    4          false      1     
 }
 
 #[test]
-fn a_list_is_one_json_array_with_the_keys_of_emqx_ctl_in_order() {
+fn json_list_keeps_emqx_ctl_key_order() {
     let expected = r#"[
 {"clientid":"pump","username":"ada","peername":"127.0.0.1:59441","clean_start":true,"keepalive":60,"session_expiry_interval":7200,"subscriptions":1,"inflight":2,"awaiting_rel":3,"delivered_msgs":4530,"enqueued_msgs":4,"dropped_msgs":5,"connected":true,"created_at":1684736435155,"connected_at":1684736435155,"node":"n1","proto_ver":5,"listener":"tcp:default","received_msgs":6,"enqueued_bytes":400,"epoch":9},
 {"clientid":"valve\u001b[31m","username":null,"peername":"127.0.0.1:59441","clean_start":true,"keepalive":60,"session_expiry_interval":7200,"subscriptions":1,"inflight":2,"awaiting_rel":3,"delivered_msgs":4530,"enqueued_msgs":4,"dropped_msgs":5,"connected":false,"created_at":1684736435155,"connected_at":1684736435155,"disconnected_at":1684736436000,"node":"n2","proto_ver":4,"listener":"tcp:default","received_msgs":6,"enqueued_bytes":400,"epoch":9}
@@ -104,7 +104,7 @@ fn show_in_json_is_one_object_with_the_fields_of_the_table() {
 }
 
 #[test]
-fn counts_are_by_node_and_in_all() {
+fn counts_per_node_and_total() {
     let mut counts = Counts { total: 5, connected: 3, ..Counts::default() };
     counts.nodes.insert("n2".into(), NodeCount { total: 4, connected: 2 });
     counts.nodes.insert("n1".into(), NodeCount { total: 1, connected: 1 });

@@ -12,11 +12,11 @@ use ring::rand::{SecureRandom, SystemRandom};
 use serde::Serialize;
 use tokio::time::{Instant, sleep};
 
-use super::node::{self, Away};
+use super::node::{self, MoveArgs};
 use crate::api::{Api, Scope};
 use crate::args::Format;
+use crate::drain::{self, NodeReports};
 use crate::failure::Failure;
-use crate::moving::{self, Sights};
 use crate::output::json;
 use crate::session::Session;
 use crate::text::printable;
@@ -44,7 +44,7 @@ pub(crate) enum Cluster {
   brokerctl --endpoint unix:/run/brokerd/admin.sock cluster join 192.0.2.1:7946")]
     Join {
         /// Address of a member, as in its `cluster.bind` [default port: 7946]
-        #[arg(value_name = "HOST[:PORT]", value_parser = seed::address)]
+        #[arg(value_name = "HOST[:PORT]", value_parser = seed::parse_address)]
         seed: String,
     },
     /// Move the node's clients to other nodes, then leave the cluster
@@ -58,7 +58,7 @@ pub(crate) enum Cluster {
     #[command(after_help = "Examples:
   brokerctl cluster leave
   brokerctl cluster leave --rate 100/s --to n2")]
-    Leave(Leaving),
+    Leave(LeaveArgs),
     /// Remove a member that is permanently down
     ///
     /// Other nodes keep its sessions if they have a replica, or share its store. Its other sessions
@@ -97,7 +97,7 @@ impl Cluster {
 }
 
 async fn join(session: &mut Session<'_>, seed: String) -> Result<(), Failure> {
-    let mut api = own_node(session, "join").await?;
+    let mut api = connect_directly(session, "join").await?;
     let members = api.join(seed.clone()).await?;
     writeln!(session.err, "joined the cluster through `{}`", printable(&seed))?;
     status::print(session, proto::admin::Members { members, roles: Vec::new() }, Vec::new())
@@ -105,21 +105,21 @@ async fn join(session: &mut Session<'_>, seed: String) -> Result<(), Failure> {
 
 /// The options of `cluster leave`.
 #[derive(Debug, clap::Args)]
-pub(crate) struct Leaving {
+pub(crate) struct LeaveArgs {
     #[command(flatten)]
-    away: Away,
+    away: MoveArgs,
     /// Keep the clients and continue as a single node
     #[arg(long)]
     keep_clients: bool,
 }
 
-async fn leave(session: &mut Session<'_>, leaving: Leaving) -> Result<(), Failure> {
-    let mut api = own_node(session, "leave").await?;
-    let sights = Sights::gather(&mut api).await?;
-    let has_others = !sights.others(&sights.here, &leaving.away.to)?.is_empty();
+async fn leave(session: &mut Session<'_>, leaving: LeaveArgs) -> Result<(), Failure> {
+    let mut api = connect_directly(session, "leave").await?;
+    let sights = NodeReports::gather(&mut api).await?;
+    let has_others = !sights.others(&sights.local, &leaving.away.to)?.is_empty();
     if !leaving.keep_clients && has_others {
         node::drain(session, &mut api, &sights, &leaving.away, true).await?;
-        moving::wait(session, &mut api, &sights.here).await?;
+        drain::wait(session, &mut api, &sights.local).await?;
     }
     api.leave().await?;
     match session.global.output {
@@ -134,7 +134,7 @@ const MAX_TAKEOVER: Duration = Duration::from_secs(120);
 /// Asks all nodes before removing the member, because one of them may still see it alive. Waits while they take over its
 /// sessions.
 async fn force_leave(session: &mut Session<'_>, node: String) -> Result<(), Failure> {
-    let mut api = own_node(session, "force-leave").await?;
+    let mut api = connect_directly(session, "force-leave").await?;
     let until = Instant::now() + MAX_TAKEOVER;
     let mut is_waiting = false;
     while let Some(why) = forget(&mut api, &node, true).await? {
@@ -170,7 +170,7 @@ async fn forget(api: &mut Api, node: &str, is_trial: bool) -> Result<Option<Stri
             )));
         }
     }
-    gathered.complete()?;
+    gathered.ensure_complete()?;
     if is_known { Ok(None) } else { Err(Failure::NotFound(format!("there is no member `{node}`"))) }
 }
 
@@ -180,7 +180,7 @@ struct Left {
 }
 
 /// Joining and leaving need a connection to the node itself, because other nodes may not reach it.
-async fn own_node(session: &Session<'_>, word: &str) -> Result<Api, Failure> {
+async fn connect_directly(session: &Session<'_>, word: &str) -> Result<Api, Failure> {
     if session.global.node.is_some() {
         let why = format!("`cluster {word}` needs a connection to the node itself: use --endpoint instead of --node");
         return Err(Failure::Usage(why));

@@ -48,7 +48,7 @@ async fn reload(session: &mut Session<'_>) -> Result<(), Failure> {
     let mut api = Api::connect(&session.global).await?;
     let mut gathered = api.ask_all(Scope::Cluster, Question::Node(Nothing {})).await?;
     let mut nodes: Vec<String> = std::mem::take(&mut gathered.answers).into_iter().map(|(node, _)| node).collect();
-    let here = api.name_here().await?;
+    let here = api.local_name().await?;
     nodes.sort_by_key(|node| *node == here);
     let (mut rows, mut failed) = (Vec::new(), Vec::new());
     for node in nodes {
@@ -65,9 +65,9 @@ async fn reload(session: &mut Session<'_>) -> Result<(), Failure> {
             writeln!(session.out, "{}: {}", printable(&row.node), printable(&row.secrets))?;
         }
     }
-    gathered.print_absent(session.err)?;
+    gathered.print_down_nodes(session.err)?;
     if failed.is_empty() {
-        return gathered.complete();
+        return gathered.ensure_complete();
     }
     Err(Failure::Failed(format!("the secrets are unchanged on {}", failed.join("; "))))
 }

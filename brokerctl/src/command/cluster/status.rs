@@ -10,8 +10,8 @@ use serde::Serialize;
 
 use crate::api::{Api, Scope};
 use crate::args::Format;
+use crate::drain;
 use crate::failure::Failure;
-use crate::moving;
 use crate::output::json;
 use crate::session::Session;
 use crate::table::{self, Layout};
@@ -19,11 +19,11 @@ use crate::table::{self, Layout};
 /// The connected node reports the members. Members that do not answer are listed with fewer details.
 pub(super) async fn status(session: &mut Session<'_>) -> Result<(), Failure> {
     let mut api = Api::connect(&session.global).await?;
-    let mut gathered = api.ask_all(Scope::Here, Question::Members(Nothing {})).await?;
+    let mut gathered = api.ask_all(Scope::Local, Question::Members(Nothing {})).await?;
     let members = match gathered.answers.pop() {
         Some((_, Answer::Members(members))) => members,
         Some(_) => return Err(Failure::unexpected()),
-        None => return Err(gathered.complete().err().unwrap_or_else(Failure::unexpected)),
+        None => return Err(gathered.ensure_complete().err().unwrap_or_else(Failure::unexpected)),
     };
     let sights = api.gather_from_all(Question::Sight(Nothing {})).await.map(|gathered| gathered.answers);
     let sight = |(name, answer)| match answer {
@@ -104,7 +104,7 @@ impl MemberRow {
         let node = sight.and_then(|sight| sight.node.as_ref());
         Self {
             uptime: node.map(|node| node.now.saturating_sub(node.started_at) / 1000),
-            clients: sight.map(moving::connected),
+            clients: sight.map(drain::connected),
             drain: sight.and_then(|sight| sight.drain.as_ref()).map(|drain| drain.state.clone()),
             name: member.name,
             generation: member.generation,
@@ -126,7 +126,7 @@ impl MemberRow {
     }
 
     /// `up`, or `up, draining` during a drain.
-    fn shown_state(&self) -> String {
+    fn display_state(&self) -> String {
         match self.drain.as_deref() {
             None | Some("off") => self.state.clone(),
             Some(drain) => format!("{},{drain}", self.state),
@@ -194,7 +194,7 @@ fn render(status: Status, format: Format, layout: Layout, out: &mut dyn Write) -
         let is_self = if row.is_self { "*" } else { "" };
         table.push(vec![
             row.name.clone(),
-            row.shown_state(),
+            row.display_state(),
             row.address,
             row.version,
             row.generation.to_string(),
@@ -257,7 +257,7 @@ mod tests {
         }
     }
 
-    fn sights() -> Vec<(String, Sight)> {
+    fn node_reports() -> Vec<(String, Sight)> {
         let sight = Sight {
             node: Some(NodeInfo { started_at: 1_000, now: 63_000, ..NodeInfo::default() }),
             count: Some(Count { total: 9, connected: 7 }),
@@ -269,7 +269,7 @@ mod tests {
     }
 
     fn rendered(format: Format) -> String {
-        let (sights, mut out) = (sights(), Vec::new());
+        let (sights, mut out) = (node_reports(), Vec::new());
         let links = links(&sights);
         let said: BTreeMap<String, Sight> = sights.into_iter().collect();
         let nodes = [member("n1", "up", true), member("n2", "down", false)];

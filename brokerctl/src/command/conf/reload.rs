@@ -39,20 +39,21 @@ type Nodes = BTreeMap<String, NodeReload>;
 pub(crate) async fn run(session: &mut Session<'_>, dry_run: bool) -> Result<(), Failure> {
     let mut api = Api::connect(&session.global).await?;
     let mut gathered = api.ask_all(Scope::Cluster, Question::ConfCheck(Nothing {})).await?;
-    let mut nodes = nodes_of(&gathered, false)?;
+    let mut nodes = node_results(&gathered, false)?;
     let applies = !dry_run && gathered.silent().is_empty() && nodes.values().all(|node| node.error.is_none());
     if applies {
         gathered = api.ask_again(Scope::Cluster, Question::ConfReload(Nothing {})).await?;
-        nodes = nodes_of(&gathered, true)?;
+        nodes = node_results(&gathered, true)?;
     }
     match session.global.output {
         Format::Json => json(session.out, &nodes)?,
         Format::Table => render(&nodes, session.out)?,
     }
-    gathered.print_absent(session.err)?;
-    let errors =
-        nodes.iter().flat_map(|(name, node)| node.error.iter().flat_map(|it| problems(it)).map(move |it| (name, it)));
-    for (names, problems) in grouped(errors, |problem| without_place(problem)) {
+    gathered.print_down_nodes(session.err)?;
+    let errors = nodes
+        .iter()
+        .flat_map(|(name, node)| node.error.iter().flat_map(|it| split_problems(it)).map(move |it| (name, it)));
+    for (names, problems) in group_by_nodes(errors, |problem| strip_location(problem)) {
         problems
             .iter()
             .try_for_each(|problem| writeln!(session.err, "{}: {}", names.join(", "), printable(problem)))?;
@@ -60,14 +61,14 @@ pub(crate) async fn run(session: &mut Session<'_>, dry_run: bool) -> Result<(), 
     let failed = nodes.iter().filter(|(_, node)| node.error.is_some()).map(|(name, _)| format!("`{name}`"));
     let mut failed: Vec<String> = failed.collect();
     if failed.is_empty() && (applies || dry_run) {
-        return gathered.complete();
+        return gathered.ensure_complete();
     }
     failed.extend(gathered.silent().iter().map(|silent| format!("`{}`: {}", silent.node, silent.reason)));
     let outcome = if applies { "the reload failed on" } else { "nothing was changed, because the check failed on" };
     Err(Failure::Failed(format!("{outcome} {}", failed.join(", "))))
 }
 
-fn nodes_of(gathered: &Gathered, is_applied: bool) -> Result<Nodes, Failure> {
+fn node_results(gathered: &Gathered, is_applied: bool) -> Result<Nodes, Failure> {
     let set = |text: String| (!text.is_empty()).then_some(text);
     let change =
         |ConfChange { key, old, new, needs_restart }| Change { key, old: set(old), new: set(new), needs_restart };
@@ -81,7 +82,7 @@ fn nodes_of(gathered: &Gathered, is_applied: bool) -> Result<Nodes, Failure> {
 }
 
 /// Groups items by the set of nodes that report them. Of items with the same key, only the first is kept.
-fn grouped<'n, T>(
+fn group_by_nodes<'n, T>(
     items: impl Iterator<Item = (&'n String, T)>,
     key: impl Fn(&T) -> String,
 ) -> Vec<(Vec<&'n str>, Vec<T>)> {
@@ -100,7 +101,7 @@ fn grouped<'n, T>(
 }
 
 /// A node joins its problems with `; `, which a problem may contain too. Each begins with its key.
-fn problems(error: &str) -> Vec<&str> {
+fn split_problems(error: &str) -> Vec<&str> {
     let begins_with_key = |rest: &str| {
         let (key, rest) = rest.split_once(' ').unwrap_or_default();
         let is_key = key.contains('.') || key == "syntax";
@@ -116,7 +117,7 @@ fn problems(error: &str) -> Vec<&str> {
 }
 
 /// Removes ` (FILE:LINE)`, because each node has its own file.
-fn without_place(problem: &str) -> String {
+fn strip_location(problem: &str) -> String {
     let parts = problem.split_once("): ").and_then(|(head, why)| Some((head.rsplit_once(" (")?, why)));
     match parts {
         Some(((key, place), why)) if place.ends_with(|c: char| c.is_ascii_digit()) => format!("{key}: {why}"),
@@ -129,7 +130,7 @@ fn render(nodes: &Nodes, out: &mut dyn Write) -> Result<(), Failure> {
     let valid = || nodes.iter().filter(|(_, node)| node.error.is_none()); // the command fails with the others
     let changes = |needs_restart: bool| {
         let all = valid().flat_map(|(name, node)| node.changes.iter().map(move |change| (name, change)));
-        grouped(all.filter(|(_, change)| change.needs_restart == needs_restart), ToString::to_string)
+        group_by_nodes(all.filter(|(_, change)| change.needs_restart == needs_restart), ToString::to_string)
     };
     let (is_applied, mut named) = (valid().any(|(_, node)| node.applied), BTreeSet::new());
     for (names, live) in changes(false) {
@@ -139,8 +140,8 @@ fn render(nodes: &Nodes, out: &mut dyn Write) -> Result<(), Failure> {
             (false, false) => "would change",
             (false, true) => "would also change",
         };
-        paragraph(out, &format!("{}: {verb} {}", names.join(", "), keys(live.len())))?;
-        live.iter().try_for_each(|change| indented(out, &change.to_string()))?;
+        paragraph(out, &format!("{}: {verb} {}", names.join(", "), count_keys(live.len())))?;
+        live.iter().try_for_each(|change| write_indented(out, &change.to_string()))?;
         named.extend(names);
     }
     let unchanged: Vec<&str> = valid().map(|(name, _)| name.as_str()).filter(|name| !named.contains(name)).collect();
@@ -149,21 +150,21 @@ fn render(nodes: &Nodes, out: &mut dyn Write) -> Result<(), Failure> {
         paragraph(out, &format!("{}: {what}", unchanged.join(", ")))?;
     }
     for (names, pending) in changes(true) {
-        paragraph(out, &format!("{}: a restart is needed for {}", names.join(", "), keys(pending.len())))?;
-        pending.iter().try_for_each(|change| indented(out, &change.to_string()))?;
+        paragraph(out, &format!("{}: a restart is needed for {}", names.join(", "), count_keys(pending.len())))?;
+        pending.iter().try_for_each(|change| write_indented(out, &change.to_string()))?;
     }
     let warnings = valid().flat_map(|(name, node)| node.warnings.iter().map(move |warning| (name, warning)));
-    for (names, warnings) in grouped(warnings, |warning| without_place(warning)) {
+    for (names, warnings) in group_by_nodes(warnings, |warning| strip_location(warning)) {
         warnings.iter().try_for_each(|warning| paragraph(out, &format!("{}: warning: {warning}", names.join(", "))))?;
     }
     Ok(())
 }
 
-fn keys(count: usize) -> String {
+fn count_keys(count: usize) -> String {
     format!("{count} {}", if count == 1 { "key" } else { "keys" })
 }
 
-fn indented(out: &mut dyn Write, text: &str) -> Result<(), Failure> {
+fn write_indented(out: &mut dyn Write, text: &str) -> Result<(), Failure> {
     for (number, line) in text.lines().flat_map(|line| wrapped(&printable(line), 76)).enumerate() {
         writeln!(out, "{}{line}", if number == 0 { "  " } else { "    " })?;
     }
@@ -215,6 +216,6 @@ a, b, c: warning: a.b = 1 (a.toml:2): is odd
     #[test]
     fn error_is_split_only_before_a_key() {
         let parts = ["a.b = 1 (f:1): has no unit; expected a time", "c.d (f:2): unknown key"];
-        assert_eq!(problems(&parts.join("; ")), parts);
+        assert_eq!(split_problems(&parts.join("; ")), parts);
     }
 }

@@ -9,7 +9,7 @@ use serde::Serialize;
 use tempfile::{Builder, NamedTempFile};
 use tokio::signal::unix::{Signal, SignalKind, signal};
 
-use super::reading::{Reading, Written};
+use super::exporter::{Exporter, Written};
 use crate::args::Format;
 use crate::failure::Failure;
 use crate::output::json;
@@ -29,21 +29,21 @@ pub(super) async fn export(session: &mut Session<'_>, path: &Path, skip_down: bo
         if *is_terminal && io::stdout().is_terminal() {
             return Err(Failure::Usage("an archive is binary: give a file name, or redirect the output".into()));
         }
-        let Written { bytes, nodes } = Reading::new(global, skip_down, &mut **out, &mut **err).all().await?;
+        let Written { bytes, nodes } = Exporter::new(global, skip_down, &mut **out, &mut **err).run().await?;
         out.flush().map_err(|error| cannot_write(path, &error))?;
         return Ok(writeln!(err, "wrote {bytes} bytes from {}", printable(&nodes.join(", ")))?);
     }
     if path.exists() {
-        return Err(exists(path));
+        return Err(already_exists(path));
     }
     // An interrupted export must not leave a partial backup behind.
-    let signals = signals();
+    let signals = catch_signals();
     let mut file = create(path).map_err(|error| cannot_write(path, &error))?;
     let Written { bytes, nodes } = tokio::select! {
-        written = Reading::new(global, skip_down, &mut file, &mut **err).all() => written?,
+        written = Exporter::new(global, skip_down, &mut file, &mut **err).run() => written?,
         () = interrupted(signals) => return Err(Failure::Failed("the export was interrupted: nothing was written".into())),
     };
-    keep(file, path)?;
+    persist(file, path)?;
     match global.output {
         Format::Json => json(*out, &Exported { file: path, bytes, nodes: &nodes }),
         Format::Table => {
@@ -64,10 +64,10 @@ fn directory(path: &Path) -> &Path {
 }
 
 /// Renames the file, unless another export has created the target meanwhile.
-fn keep(file: NamedTempFile, path: &Path) -> Result<(), Failure> {
+fn persist(file: NamedTempFile, path: &Path) -> Result<(), Failure> {
     file.as_file().sync_all().map_err(|error| cannot_write(path, &error))?;
     file.persist_noclobber(path).map_err(|failed| match failed.error.kind() {
-        io::ErrorKind::AlreadyExists => exists(path),
+        io::ErrorKind::AlreadyExists => already_exists(path),
         _ => cannot_write(path, &failed.error),
     })?;
     let synced = File::open(directory(path)).and_then(|directory| directory.sync_all());
@@ -75,7 +75,7 @@ fn keep(file: NamedTempFile, path: &Path) -> Result<(), Failure> {
 }
 
 /// Catches signals from now on, so that they do not end the process at once.
-fn signals() -> Vec<Signal> {
+fn catch_signals() -> Vec<Signal> {
     let kinds = [SignalKind::interrupt(), SignalKind::terminate(), SignalKind::hangup()];
     kinds.into_iter().filter_map(|kind| signal(kind).ok()).collect()
 }
@@ -88,7 +88,7 @@ async fn interrupted(mut signals: Vec<Signal>) {
     .await;
 }
 
-fn exists(path: &Path) -> Failure {
+fn already_exists(path: &Path) -> Failure {
     Failure::Failed(format!("`{}` already exists", path.display()))
 }
 

@@ -11,7 +11,7 @@ use crate::failure::Failure;
 use crate::output::json;
 use crate::session::Session;
 
-const PIECE: u64 = 128 << 10;
+const CHUNK_SIZE: u64 = 128 << 10;
 
 #[derive(Serialize)]
 struct Imported {
@@ -29,7 +29,7 @@ pub(super) async fn import(session: &mut Session<'_>, path: &Path) -> Result<(),
     }
     let source = open(path)?;
     let mut api = Api::connect(&session.global).await?;
-    let reply = api.import(pieces(source)).await.map_err(|failure| match failure {
+    let reply = api.import(read_chunks(source)).await.map_err(|failure| match failure {
         Failure::Failed(why) => Failure::Failed(format!("cannot import `{}`: {why}", path.display())),
         other => other,
     })?;
@@ -74,10 +74,10 @@ fn open(path: &Path) -> Result<Box<dyn Read + Send>, Failure> {
 }
 
 /// A read error ends the stream early, and the broker then rejects the incomplete archive.
-fn pieces(mut source: Box<dyn Read + Send>) -> impl Iterator<Item = Piece> + Send + 'static {
+fn read_chunks(mut source: Box<dyn Read + Send>) -> impl Iterator<Item = Piece> + Send + 'static {
     std::iter::from_fn(move || {
         let mut bytes = Vec::new();
-        (&mut source).take(PIECE).read_to_end(&mut bytes).ok()?;
+        (&mut source).take(CHUNK_SIZE).read_to_end(&mut bytes).ok()?;
         (!bytes.is_empty()).then(|| Piece { bytes, ..Piece::default() })
     })
 }

@@ -1,6 +1,6 @@
 //! Reads mosquitto's `acl_file`.
 
-use super::report::Place;
+use super::report::Location;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Access {
@@ -12,7 +12,7 @@ pub(super) enum Access {
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Rule {
-    pub(super) place: Place,
+    pub(super) place: Location,
     pub(super) access: Access,
     pub(super) topic: String,
     pub(super) is_pattern: bool,
@@ -29,11 +29,11 @@ pub(super) struct Acl {
 
 impl Acl {
     /// mosquitto refuses a file with an invalid line, so this returns the line and the reason.
-    pub(super) fn parse(text: &str, file: &str) -> Result<Self, (Place, &'static str)> {
+    pub(super) fn parse(text: &str, file: &str) -> Result<Self, (Location, &'static str)> {
         let mut acl = Self::default();
         let mut user = None;
         for (line, text) in files::lines(text) {
-            let place = Place { file: file.to_owned(), line };
+            let place = Location { file: file.to_owned(), line };
             let (word, rest) = text.split_once(char::is_whitespace).unwrap_or((text, ""));
             let rest = rest.trim();
             match word {
@@ -50,7 +50,7 @@ impl Acl {
                 }
                 "topic" | "pattern" => {
                     let is_pattern = word == "pattern";
-                    let (access, topic) = match access(rest) {
+                    let (access, topic) = match parse_access(rest) {
                         Ok(found) => found,
                         Err(why) => return Err((place, why)),
                     };
@@ -68,7 +68,7 @@ impl Acl {
     }
 }
 
-fn access(text: &str) -> Result<(Access, &str), &'static str> {
+fn parse_access(text: &str) -> Result<(Access, &str), &'static str> {
     let (access, topic) = match text.split_once(char::is_whitespace) {
         None => (Access::ReadWrite, text),
         Some((word, topic)) => {

@@ -2,14 +2,14 @@
 //! levels. It refuses placeholders of other brokers, and invisible characters.
 
 /// `None` if brokerd would read the filter differently.
-pub(super) fn allowed(topic: &str, is_pattern: bool) -> Option<String> {
+pub(super) fn allow_filter(topic: &str, is_pattern: bool) -> Option<String> {
     let fits = |level: &str| (is_pattern && is_placeholder(level)) || is_literal(level);
     (!is_shared(topic) && topic.split('/').all(fits)).then(|| topic.to_owned())
 }
 
 /// The result may match more topics than mosquitto's filter, because a client id with `/` has several levels in
 /// mosquitto.
-pub(super) fn denied(topic: &str) -> String {
+pub(super) fn deny_filter(topic: &str) -> String {
     let levels = topic.split('/').take_while(|level| is_literal(level) && !is_shared(topic));
     let mut levels: Vec<&str> = levels.collect();
     if levels.len() < topic.split('/').count() {
@@ -46,10 +46,10 @@ fn is_literal(level: &str) -> bool {
 
 #[test]
 fn placeholders_keep_their_meaning() {
-    assert_eq!(allowed("a/%u/#", true).as_deref(), Some("a/%u/#"));
+    assert_eq!(allow_filter("a/%u/#", true).as_deref(), Some("a/%u/#"));
     for (topic, is_pattern) in [("a/%u/#", false), ("a/dev-%c", true), ("a/${x}", true), ("$share/g/a", false)] {
-        assert_eq!(allowed(topic, is_pattern), None, "{topic}");
+        assert_eq!(allow_filter(topic, is_pattern), None, "{topic}");
     }
-    assert_eq!(denied("a/b"), "a/b");
-    assert_eq!((denied("a/%c/b"), denied("dev-%c/b")), ("a/#".into(), "#".into()));
+    assert_eq!(deny_filter("a/b"), "a/b");
+    assert_eq!((deny_filter("a/%c/b"), deny_filter("dev-%c/b")), ("a/#".into(), "#".into()));
 }

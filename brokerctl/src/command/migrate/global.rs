@@ -7,13 +7,13 @@ use super::log::{Level, log_dest};
 use super::report::Effect;
 
 /// The largest packet in MQTT, which is mosquitto's default.
-const LARGEST_PACKET: u64 = 268_435_460;
+const MAX_PACKET: u64 = 268_435_460;
 /// The limit without a setting. With larger packets, brokerd needs higher limits for its queues.
-const USUAL_PACKET: u64 = 8 << 20;
+const DEFAULT_PACKET_LIMIT: u64 = 8 << 20;
 /// brokerd does not accept a lower packet size limit.
-const SMALLEST_LIMIT: u64 = 256;
+const MIN_PACKET_LIMIT: u64 = 256;
 /// The default of mosquitto 2.1.
-const PACKET_OF_2_1: u64 = 2_000_000;
+const PACKET_LIMIT_2_1: u64 = 2_000_000;
 pub(super) const FOREVER: u64 = 4_294_967_295;
 /// brokerd's largest limits, which stand for no limit.
 pub(super) const MAX_COUNT: u64 = 1_000_000_000;
@@ -21,7 +21,7 @@ const MAX_BYTES: u64 = 1 << 40;
 const MAX_TABLES: usize = 256;
 
 /// brokerd's limits that neither mosquitto nor EMQX has by default: the section, the key and its default.
-const OWN_LIMITS: [(&str, &str, &str); 6] = [
+const EXTRA_LIMITS: [(&str, &str, &str); 6] = [
     ("persistence", "max_offline_sessions", "1000000"),
     ("persistence", "max_retained", "1000000"),
     ("persistence", "max_retained_bytes", "1GiB"),
@@ -36,7 +36,7 @@ pub(super) struct Global {
     keys: BTreeMap<(&'static str, &'static str), String>,
     /// Lists of tables, in TOML.
     tables: String,
-    largest_packet: Option<u64>,
+    packet_limit: Option<u64>,
     level: Level,
 }
 
@@ -49,10 +49,10 @@ impl Global {
     }
 
     /// mosquitto's defaults, where brokerd's differ.
-    pub(super) fn of_mosquitto() -> Self {
+    pub(super) fn for_mosquitto() -> Self {
         let mut global = Self::without_byte_limit();
         global.set("persistence", "when_full", "\"drop_newest\"");
-        global.set("mqtt", "max_packet_size", USUAL_PACKET);
+        global.set("mqtt", "max_packet_size", DEFAULT_PACKET_LIMIT);
         global.set("mqtt", "session_expiry", FOREVER);
         global
     }
@@ -84,8 +84,8 @@ impl Global {
     }
 
     /// Names the limits on stored messages that the other broker does not have.
-    pub(super) fn own_limits(&self) -> String {
-        let unset = OWN_LIMITS.iter().filter(|(section, key, _)| !self.keys.contains_key(&(section, key)));
+    pub(super) fn extra_limits_note(&self) -> String {
+        let unset = EXTRA_LIMITS.iter().filter(|(section, key, _)| !self.keys.contains_key(&(section, key)));
         let limits: Vec<_> = unset.map(|(section, key, default)| format!("`{section}.{key}` ({default})")).collect();
         format!("brokerd has further limits: {}", limits.join(", "))
     }
@@ -100,7 +100,7 @@ impl Global {
                 self.set("log", "filter", filter);
                 return Some(effect);
             }
-            "persistent_client_expiration" => self.expiration(word),
+            "persistent_client_expiration" => self.set_expiry(word),
             "persistence" => boolean(word).map(|is_on| {
                 self.set("persistence", "backend", if is_on { "\"disk\"" } else { "\"memory\"" });
             }),
@@ -117,19 +117,19 @@ impl Global {
             | "max_topic_alias_broker"
             | "memory_limit"
             | "sys_interval" => {
-                let Ok(number) = word.parse() else { return Some(wrong(name, "is not a number")) };
-                return Some(self.number(name, number));
+                let Ok(number) = word.parse() else { return Some(invalid(name, "is not a number")) };
+                return Some(self.set_number(name, number));
             }
             _ => return None,
         };
-        Some(done.map_or_else(|| wrong(name, "has an invalid value"), |()| Effect::Same))
+        Some(done.map_or_else(|| invalid(name, "has an invalid value"), |()| Effect::Same))
     }
 
-    fn number(&mut self, name: &str, number: u64) -> Effect {
+    fn set_number(&mut self, name: &str, number: u64) -> Effect {
         let or = |none: u64| if number == 0 { none } else { number };
         match name {
             "max_packet_size" | "message_size_limit" if number == 0 => {}
-            "max_packet_size" | "message_size_limit" => return self.packet(name, number.min(LARGEST_PACKET)),
+            "max_packet_size" | "message_size_limit" => return self.limit_packets(name, number.min(MAX_PACKET)),
             "max_inflight_messages" => self.set("mqtt", "max_inflight", or(65_535).min(65_535)),
             "max_keepalive" => self.set("mqtt", "max_keep_alive", number.min(65_535)),
             "max_queued_bytes" if number == 0 => self.set("persistence", "queue_bytes", MAX_BYTES),
@@ -142,29 +142,29 @@ impl Global {
             "memory_limit" => self.set("node", "max_memory", number.min(MAX_BYTES)),
             "sys_interval" => self.set("sys", "interval", format!("\"{}s\"", number.min(86_400))),
             // These apply to one listener in mosquitto.
-            "max_qos" => return self.least(name, "max_qos", number.min(2), 2),
-            "max_topic_alias_broker" => return self.least(name, "topic_alias_out", number.min(65_535), 65_535),
-            _ => return self.least(name, "topic_alias_maximum", number.min(65_535), 65_535),
+            "max_qos" => return self.set_lowest(name, "max_qos", number.min(2), 2),
+            "max_topic_alias_broker" => return self.set_lowest(name, "topic_alias_out", number.min(65_535), 65_535),
+            _ => return self.set_lowest(name, "topic_alias_maximum", number.min(65_535), 65_535),
         }
         Effect::Same
     }
 
     /// Applies the default packet size limit. Returns a note if it differs from mosquitto's.
-    pub(super) fn default_limit(&mut self, is_2_1: bool) -> Option<&'static str> {
-        if self.largest_packet.is_none() && is_2_1 {
-            self.packet("max_packet_size", PACKET_OF_2_1);
+    pub(super) fn default_packet_limit(&mut self, is_2_1: bool) -> Option<&'static str> {
+        if self.packet_limit.is_none() && is_2_1 {
+            self.limit_packets("max_packet_size", PACKET_LIMIT_2_1);
         }
         let why = "without `max_packet_size`, mosquitto 2.0 accepts packets of 256 MiB, and mosquitto 2.1 of 2 MB. \
                    brokerd.toml sets the limit to 8 MiB";
-        self.largest_packet.is_none().then_some(why)
+        self.packet_limit.is_none().then_some(why)
     }
 
-    fn packet(&mut self, name: &str, number: u64) -> Effect {
-        if number < SMALLEST_LIMIT {
-            return wrong(name, "brokerd cannot limit packets to less than 256 bytes");
+    fn limit_packets(&mut self, name: &str, number: u64) -> Effect {
+        if number < MIN_PACKET_LIMIT {
+            return invalid(name, "brokerd cannot limit packets to less than 256 bytes");
         }
-        let limit = self.largest_packet.map_or(number, |other| other.min(number));
-        self.largest_packet = Some(limit);
+        let limit = self.packet_limit.map_or(number, |other| other.min(number));
+        self.packet_limit = Some(limit);
         self.set("mqtt", "max_packet_size", limit);
         if name == "max_packet_size" {
             return Effect::Same;
@@ -173,13 +173,13 @@ impl Global {
         Effect::Note(format!("`{name}`: {why}"))
     }
 
-    fn least(&mut self, name: &str, key: &'static str, number: u64, most: u64) -> Effect {
+    fn set_lowest(&mut self, name: &str, key: &'static str, number: u64, most: u64) -> Effect {
         let before = self.get("mqtt", key).unwrap_or(most);
         self.set("mqtt", key, number.min(before));
         Effect::Note(format!("`{name}`: `mqtt.{key}` applies to all listeners"))
     }
 
-    fn expiration(&mut self, word: &str) -> Option<()> {
+    fn set_expiry(&mut self, word: &str) -> Option<()> {
         const DAY: u64 = 86_400;
         let unit = word.chars().last()?;
         let seconds = match unit {
@@ -221,7 +221,7 @@ pub(super) fn boolean(word: &str) -> Option<bool> {
 }
 
 /// mosquitto does not start with such a value, so its meaning is unknown.
-pub(super) fn wrong(name: &str, why: &str) -> Effect {
+pub(super) fn invalid(name: &str, why: &str) -> Effect {
     Effect::Closes(format!("`{name}`: {why}"))
 }
 
@@ -231,7 +231,7 @@ mod tests {
 
     #[test]
     fn zero_and_units_mean_the_same_as_in_mosquitto() {
-        let mut global = Global::of_mosquitto();
+        let mut global = Global::for_mosquitto();
         for (name, value) in [
             ("max_inflight_messages", "0"),
             ("max_queued_messages", "0"),
@@ -253,7 +253,7 @@ mod tests {
     #[test]
     fn limits_that_would_be_looser_close_the_broker() {
         for (name, value) in [("max_packet_size", "100"), ("message_size_limit", "x"), ("persistence", "yes")] {
-            assert!(matches!(Global::of_mosquitto().apply(name, value), Some(Effect::Closes(_))), "{name}");
+            assert!(matches!(Global::for_mosquitto().apply(name, value), Some(Effect::Closes(_))), "{name}");
         }
     }
 }

@@ -6,15 +6,15 @@ use std::path::{Path, PathBuf};
 use files::Others;
 
 use super::paths::Paths;
-use super::report::Place;
+use super::report::Location;
 use crate::failure::Failure;
 
 /// brokerd reads no larger password file.
-const LARGEST: u64 = 256 << 20;
+const MAX_FILE_SIZE: u64 = 256 << 20;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Line {
-    pub(super) place: Place,
+    pub(super) place: Location,
     /// Number of the file. Each file has its own current listener.
     pub(super) source: usize,
     pub(super) name: String,
@@ -32,13 +32,13 @@ impl Line {
 
 /// A file that a setting names.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Named {
+pub(super) struct FileRef {
     pub(super) path: PathBuf,
-    pub(super) place: Place,
+    pub(super) place: Location,
 }
 
-impl Named {
-    pub(super) fn of(line: &Line, paths: &Paths) -> Self {
+impl FileRef {
+    pub(super) fn new(line: &Line, paths: &Paths) -> Self {
         let path = paths.find(&line.value);
         Self { path: std::path::absolute(&path).unwrap_or(path), place: line.place.clone() }
     }
@@ -49,13 +49,13 @@ pub(super) fn first_word(value: &str) -> &str {
 }
 
 pub(super) fn read_text(path: &Path) -> Result<String, String> {
-    files::read_text(path, LARGEST, Others::ReadAndWrite)
+    files::read_text(path, MAX_FILE_SIZE, Others::ReadAndWrite)
 }
 
 pub(super) fn read(main: &Path, paths: &Paths) -> Result<Vec<Line>, Failure> {
     let text = read_text(main).map_err(|why| Failure::Usage(format!("`{}` {why}", main.display())))?;
     let (mut all, mut source) = (Vec::new(), 0);
-    for line in of_file(&text, main, 0) {
+    for line in parse_lines(&text, main, 0) {
         if line.name != "include_dir" {
             all.push(line);
             continue;
@@ -63,7 +63,7 @@ pub(super) fn read(main: &Path, paths: &Paths) -> Result<Vec<Line>, Failure> {
         let dir = paths.find(&line.value);
         let failed =
             |path: &Path, why: String| Line { unreadable: Some(format!("`{}` {why}", path.display())), ..line.clone() };
-        let files = match included(&dir) {
+        let files = match included_files(&dir) {
             Ok(files) => files,
             Err(error) => {
                 all.push(failed(&dir, format!("cannot be read: {error}")));
@@ -73,7 +73,7 @@ pub(super) fn read(main: &Path, paths: &Paths) -> Result<Vec<Line>, Failure> {
         for file in files {
             source += 1;
             match read_text(&file) {
-                Ok(text) => all.extend(of_file(&text, &file, source)),
+                Ok(text) => all.extend(parse_lines(&text, &file, source)),
                 Err(why) => all.push(failed(&file, why)),
             }
         }
@@ -81,11 +81,11 @@ pub(super) fn read(main: &Path, paths: &Paths) -> Result<Vec<Line>, Failure> {
     Ok(all)
 }
 
-fn of_file(text: &str, path: &Path, source: usize) -> Vec<Line> {
+fn parse_lines(text: &str, path: &Path, source: usize) -> Vec<Line> {
     let line = |(line, text): (usize, &str)| {
         let (name, value) = text.split_once(char::is_whitespace).unwrap_or((text, ""));
         Line {
-            place: Place { file: path.display().to_string(), line },
+            place: Location { file: path.display().to_string(), line },
             source,
             name: name.to_owned(),
             value: value.trim().to_owned(),
@@ -95,7 +95,7 @@ fn of_file(text: &str, path: &Path, source: usize) -> Vec<Line> {
     files::lines(text).map(line).collect()
 }
 
-fn included(dir: &Path) -> std::io::Result<Vec<PathBuf>> {
+fn included_files(dir: &Path) -> std::io::Result<Vec<PathBuf>> {
     let mut found = Vec::new();
     for entry in std::fs::read_dir(dir)? {
         let name = entry?.file_name();
@@ -104,12 +104,12 @@ fn included(dir: &Path) -> std::io::Result<Vec<PathBuf>> {
             found.push((text, dir.join(name)));
         }
     }
-    found.sort_by(|(one, _), (other, _)| in_order(one, other));
+    found.sort_by(|(one, _), (other, _)| compare_names(one, other));
     Ok(found.into_iter().map(|(_, path)| path).collect())
 }
 
 /// Alphabetical order, with the capital of each letter before the small one.
-fn in_order(one: &str, other: &str) -> Ordering {
+fn compare_names(one: &str, other: &str) -> Ordering {
     let pairs = one.bytes().zip(other.bytes());
     let by_letter = |(a, b): (u8, u8)| a.to_ascii_uppercase().cmp(&b.to_ascii_uppercase()).then(a.cmp(&b));
     pairs.map(by_letter).find(|order| order.is_ne()).unwrap_or_else(|| one.len().cmp(&other.len()))
@@ -127,11 +127,11 @@ mod tests {
     }
 
     #[test]
-    fn editors_and_comments_change_nothing() {
+    fn bom_crlf_and_comments_are_ignored() {
         let text = files::decode("\u{feff}# a\r\n\r\n  listener 1883  0.0.0.0 \r\nuser".into()).unwrap();
-        let lines = of_file(&text, Path::new("m.conf"), 0);
+        let lines = parse_lines(&text, Path::new("m.conf"), 0);
         assert_eq!(names(&lines), [("listener", "1883  0.0.0.0"), ("user", "")]);
-        assert_eq!(lines[1].place, Place { file: "m.conf".into(), line: 4 });
+        assert_eq!(lines[1].place, Location { file: "m.conf".into(), line: 4 });
         assert_eq!((first_word("1883 # x"), first_word("# x")), ("1883", ""));
     }
 

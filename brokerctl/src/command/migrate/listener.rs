@@ -4,17 +4,17 @@ use std::net::{IpAddr, Ipv6Addr};
 
 use files::pem;
 
-use super::global::{boolean, wrong};
-use super::lines::{Line, Named, first_word};
+use super::global::{boolean, invalid};
+use super::lines::{FileRef, Line, first_word};
 use super::paths::Paths;
-use super::report::{Effect, Place, Remark, Report};
+use super::report::{Effect, Location, Remark, Report};
 use super::security::Security;
 
 const ONLY_IPV6: &str = "mosquitto accepts only IPv6 here. brokerd would accept IPv4 too";
 
 #[derive(Clone, Debug, Default)]
 pub(super) struct Listener {
-    pub(super) place: Place,
+    pub(super) place: Location,
     pub(super) port: u16,
     /// An IP address, a host name or the path of a socket.
     pub(super) address: Option<String>,
@@ -24,12 +24,12 @@ pub(super) struct Listener {
     pub(super) max_connections: u64,
     pub(super) is_websocket: bool,
     pub(super) is_ipv4_only: bool,
-    pub(super) certificate: Option<Named>,
-    pub(super) key: Option<Named>,
-    pub(super) ca: Option<Named>,
-    pub(super) crl: Option<Named>,
+    pub(super) certificate: Option<FileRef>,
+    pub(super) key: Option<FileRef>,
+    pub(super) ca: Option<FileRef>,
+    pub(super) crl: Option<FileRef>,
     /// The setting that makes the listener ask for client certificates.
-    pub(super) checks_certificate: Option<Place>,
+    pub(super) checks_certificate: Option<Location>,
     pub(super) requires_certificate: bool,
     /// `listener_allow_anonymous`, which overrides `allow_anonymous`.
     pub(super) allow_anonymous: Option<bool>,
@@ -74,7 +74,7 @@ impl Listener {
     }
 
     /// Whether the two listeners cannot be open at the same time.
-    pub(super) fn takes_place_of(&self, other: &Self) -> bool {
+    pub(super) fn conflicts_with(&self, other: &Self) -> bool {
         let is_loopback = |it: &Self| matches!(it.address.as_deref(), Some("localhost" | "127.0.0.1" | "::1"));
         let is_either = |is: fn(&Self) -> bool| is(self) || is(other);
         let is_same = self.address == other.address
@@ -83,9 +83,9 @@ impl Listener {
         self.port == other.port && is_same
     }
 
-    pub(super) fn close(&mut self, report: &mut Report, place: &Place, reason: &str) {
+    pub(super) fn close(&mut self, report: &mut Report, place: &Location, reason: &str) {
         self.closed.push(Remark { place: place.clone(), reason: reason.to_owned() });
-        report.lose(place, reason);
+        report.warn(place, reason);
     }
 
     pub(super) fn close_for(&mut self, report: &mut Report, reasons: &[Remark]) {
@@ -96,24 +96,24 @@ impl Listener {
     pub(super) fn apply(&mut self, line: &Line, paths: &Paths) -> Effect {
         let (name, word) = (&*line.name, line.word());
         match name {
-            "cafile" => self.ca = Some(Named::of(line, paths)),
-            "certfile" => self.certificate = Some(Named::of(line, paths)),
+            "cafile" => self.ca = Some(FileRef::new(line, paths)),
+            "certfile" => self.certificate = Some(FileRef::new(line, paths)),
             "crlfile" => {
-                self.crl = Some(Named::of(line, paths));
+                self.crl = Some(FileRef::new(line, paths));
                 let why = "`crlfile`: brokerd accepts the clients of a CA that has no list, and keeps using an expired \
                            list. mosquitto refuses the clients in both cases";
                 return Effect::Note(why.into());
             }
-            "keyfile" => self.key = Some(Named::of(line, paths)),
+            "keyfile" => self.key = Some(FileRef::new(line, paths)),
             "capath" => return Effect::Note("`capath`: brokerd reads CA certificates only from one file".into()),
             "listener_allow_anonymous" => match boolean(word) {
                 Some(is_on) => self.allow_anonymous = Some(is_on),
-                None => return wrong(name, "is neither true nor false"),
+                None => return invalid(name, "is neither true nor false"),
             },
             "max_connections" if word == "-1" => self.max_connections = 0,
             "max_connections" => match word.parse() {
                 Ok(number) => self.max_connections = number,
-                Err(_) => return wrong(name, "is not a number"),
+                Err(_) => return invalid(name, "is not a number"),
             },
             "protocol" => match word {
                 "mqtt" => self.is_websocket = false,
@@ -122,19 +122,19 @@ impl Listener {
                     let why = "`protocol`: clients must use the path /mqtt. mosquitto accepts every path";
                     return Effect::Note(why.into());
                 }
-                _ => return wrong(name, "brokerd has no such protocol"),
+                _ => return invalid(name, "brokerd has no such protocol"),
             },
             "require_certificate" => match boolean(word) {
                 Some(is_on) => {
                     self.requires_certificate = is_on;
                     self.checks_certificate = is_on.then(|| line.place.clone());
                 }
-                None => return wrong(name, "is neither true nor false"),
+                None => return invalid(name, "is neither true nor false"),
             },
             "socket_domain" if word == "ipv4" => self.is_ipv4_only = true,
             "socket_domain" => return Effect::Closes(ONLY_IPV6.into()),
             "tls_version" => return tls_version(word),
-            _ => return wrong(name, "is unknown"),
+            _ => return invalid(name, "is unknown"),
         }
         Effect::Same
     }
@@ -158,7 +158,7 @@ impl Listener {
     }
 
     pub(super) fn check_tls(&mut self, report: &mut Report) {
-        if let Some((place, why)) = self.trouble_with_tls() {
+        if let Some((place, why)) = self.tls_error() {
             self.close(report, &place, &why);
         } else if let Some(place) = &self.checks_certificate {
             let why = "brokerd refuses client certificates of X.509 version 1, which OpenSSL before 3.2 creates if a \
@@ -167,9 +167,9 @@ impl Listener {
         }
     }
 
-    fn trouble_with_tls(&self) -> Option<(Place, String)> {
+    fn tls_error(&self) -> Option<(Location, String)> {
         let at =
-            |file: &Named, name: &str, why: String| Some((file.place.clone(), format!("`{name}`: the file {why}")));
+            |file: &FileRef, name: &str, why: String| Some((file.place.clone(), format!("`{name}`: the file {why}")));
         match (&self.certificate, &self.key) {
             (Some(certificate), Some(key)) => match pem::certificates(&certificate.path) {
                 Err(why) => return at(certificate, "certfile", why),
@@ -203,6 +203,6 @@ fn tls_version(word: &str) -> Effect {
     match word {
         "tlsv1.2" => Effect::Same,
         "tlsv1.1" | "tlsv1" => Effect::Note("`tls_version`: brokerd offers only TLS 1.2 and 1.3".into()),
-        _ => wrong("tls_version", "brokerd cannot refuse TLS 1.2"),
+        _ => invalid("tls_version", "brokerd cannot refuse TLS 1.2"),
     }
 }

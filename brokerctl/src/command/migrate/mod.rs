@@ -18,12 +18,12 @@ mod passwords;
 mod paths;
 mod plan;
 mod plugins;
+mod reconcile;
 mod render;
 mod report;
 mod rules;
 mod section;
 mod security;
-mod settle;
 mod toml_text;
 mod unsupported;
 

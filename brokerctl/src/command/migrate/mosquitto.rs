@@ -10,12 +10,12 @@ use super::passwords::{self, Passwords};
 use super::paths::{Mappings, Paths, shell_word};
 use super::plan::Plan;
 use super::render::PASSWORDS;
-use super::report::Place;
+use super::report::Location;
 use super::rules;
 use crate::failure::Failure;
 use crate::session::Session;
 
-const MOVED: &str = "If the path is one of a container, use --map-path";
+const MAP_PATH_HINT: &str = "If the path is one of a container, use --map-path";
 
 /// Generate a configuration, users and rules from mosquitto.conf
 ///
@@ -48,8 +48,8 @@ impl Mosquitto {
         let directory = Directory::check(&self.to)?;
         let paths = Paths::new(&self.file, self.mappings, "/mosquitto/config");
         let lines = lines::read(&self.file, &paths)?;
-        let mut plan = Plan::of(&lines, &self.file, &paths)?;
-        paths.report_guesses(&Place { file: self.file.display().to_string(), line: 1 }, &mut plan.report);
+        let mut plan = Plan::new(&lines, &self.file, &paths)?;
+        paths.report_guesses(&Location { file: self.file.display().to_string(), line: 1 }, &mut plan.report);
         let passwords = read_passwords(&mut plan, &directory.path);
         let rules = read_rules(&mut plan, passwords.as_ref());
         let files = lines.into_iter().map(|line| line.place.file).collect();
@@ -67,26 +67,28 @@ fn read_passwords(plan: &mut Plan, dir: &Path) -> Option<Passwords> {
         return Some(match read_text(&file.path) {
             Ok(text) => passwords::read(&text, &file.path.display().to_string(), &add, &mut plan.report),
             Err(why) => {
-                plan.report.lose(&file.place, format!("`password_file`: the file {why}. Nobody can log in. {MOVED}"));
+                plan.report
+                    .warn(&file.place, format!("`password_file`: the file {why}. Nobody can log in. {MAP_PATH_HINT}"));
                 Passwords::default()
             }
         });
     }
-    let open: Vec<_> = plan.open().map(|it| (it.place.clone(), it.security.allows_anonymous())).collect();
+    let open: Vec<_> = plan.open_listeners().map(|it| (it.place.clone(), it.security.allows_anonymous())).collect();
     let has_locked = open.iter().any(|(_, is_free)| !is_free);
     for (place, is_free) in open {
         if !is_free {
             plan.report.note(&place, "there is no `password_file`, so nobody can log in before you add users");
         } else if has_locked {
             plan.report
-                .lose(&place, "mosquitto accepts every user name here. brokerd accepts only clients without one");
+                .warn(&place, "mosquitto accepts every user name here. brokerd accepts only clients without one");
         }
     }
-    let is_for_everybody = plan.open().count() > 0 && plan.open().all(|it| it.security.allows_anonymous());
+    let is_for_everybody =
+        plan.open_listeners().count() > 0 && plan.open_listeners().all(|it| it.security.allows_anonymous());
     if let Some(rules) = plan.security.rules.as_ref().filter(|_| is_for_everybody) {
         let why = "`acl_file`: without a `password_file`, mosquitto accepts every user name. brokerd accepts only \
                    clients without one, until you add users with";
-        plan.report.lose(&rules.place, format!("{why} {add}"));
+        plan.report.warn(&rules.place, format!("{why} {add}"));
     }
     (!is_for_everybody || plan.security.rules.is_some()).then(Passwords::default)
 }
@@ -95,16 +97,16 @@ fn read_passwords(plan: &mut Plan, dir: &Path) -> Option<Passwords> {
 fn read_rules(plan: &mut Plan, passwords: Option<&Passwords>) -> Option<(String, usize)> {
     let file = plan.security.rules.clone()?;
     let name = file.path.display().to_string();
-    let has_anonymous = plan.open().any(|listener| listener.security.allows_anonymous());
+    let has_anonymous = plan.open_listeners().any(|listener| listener.security.allows_anonymous());
     let report = &mut plan.report;
     let acl = match read_text(&file.path).map(|text| Acl::parse(&text, &name)) {
         Ok(Ok(acl)) => acl,
         Ok(Err((place, why))) => {
-            report.lose(&place, format!("{why}. mosquitto refuses this file, so brokerd denies everything"));
+            report.warn(&place, format!("{why}. mosquitto refuses this file, so brokerd denies everything"));
             Acl::default()
         }
         Err(why) => {
-            report.lose(&file.place, format!("`acl_file`: the file {why}. brokerd denies everything. {MOVED}"));
+            report.warn(&file.place, format!("`acl_file`: the file {why}. brokerd denies everything. {MAP_PATH_HINT}"));
             Acl::default()
         }
     };

@@ -9,8 +9,8 @@ use super::bridges::Bridge;
 use super::directory::Directory;
 use super::passwords::Passwords;
 use super::plan::Plan;
-use super::render::{PASSWORDS, RULES, SECRET, Written};
-use super::report::{Place, Remark, Report};
+use super::render::{ConfigWriter, PASSWORDS, RULES, SECRET};
+use super::report::{Location, Remark, Report};
 use super::section::Section;
 use crate::args::Format;
 use crate::failure::Failure;
@@ -34,7 +34,7 @@ pub(super) struct Outcome {
 
 impl Outcome {
     pub(super) fn write(mut self, directory: &Directory, session: &mut Session<'_>) -> Result<(), Failure> {
-        let written = Written {
+        let written = ConfigWriter {
             main: &self.main,
             program: self.program,
             dir: &directory.path,
@@ -59,9 +59,9 @@ impl Outcome {
         // The URL of a webhook and a template can contain a token.
         directory.write(CONFIG, &config, if self.plan.sections.is_empty() { 0o644 } else { 0o640 })?;
 
-        let top = Place { file: self.main.display().to_string(), line: 1 };
-        self.plan.report.note(&top, self.plan.global.own_limits());
-        let listeners = Listeners { open: self.plan.open().count(), all: self.plan.listeners.len() };
+        let top = Location { file: self.main.display().to_string(), line: 1 };
+        self.plan.report.note(&top, self.plan.global.extra_limits_note());
+        let listeners = Listeners { open: self.plan.open_listeners().count(), all: self.plan.listeners.len() };
         self.files.dedup();
         let report = self.plan.report.sorted(&self.files);
         let document = Document {

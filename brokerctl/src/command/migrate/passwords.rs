@@ -7,7 +7,7 @@ use base64::Engine;
 use base64::alphabet::STANDARD;
 use base64::engine::{DecodePaddingMode, GeneralPurpose, GeneralPurposeConfig};
 
-use super::report::{Place, Report};
+use super::report::{Location, Report};
 
 const BASE64: GeneralPurpose = GeneralPurpose::new(
     &STANDARD,
@@ -17,7 +17,7 @@ const BASE64: GeneralPurpose = GeneralPurpose::new(
 const MAX_LENGTH: usize = 65_535;
 /// The limits of brokerd for the cost of a hash.
 const MAX_ROUNDS: u32 = 1_000_000;
-const MOST_ARGON2: [(&str, u32); 3] = [("m=", 1 << 20), ("t=", 64), ("p=", 16)];
+const MAX_ARGON2_COSTS: [(&str, u32); 3] = [("m=", 1 << 20), ("t=", 64), ("p=", 16)];
 
 #[derive(Debug, Default)]
 pub(super) struct Passwords {
@@ -44,7 +44,10 @@ pub(super) fn read(text: &str, file: &str, add: &str, report: &mut Report) -> Pa
             found.users.push(name.to_owned());
             continue;
         };
-        report.lose(&Place { file: file.to_owned(), line }, format!("{why}. The user was left out: add it with {add}"));
+        report.warn(
+            &Location { file: file.to_owned(), line },
+            format!("{why}. The user was left out: add it with {add}"),
+        );
     }
     found
 }
@@ -71,7 +74,7 @@ fn is_hash(hash: &str) -> bool {
                 let cost = cost.strip_prefix(name).and_then(|cost| cost.parse().ok());
                 cost.is_some_and(|cost: u32| (1..=most).contains(&cost))
             };
-            let is_affordable = costs.split(',').count() == 3 && costs.split(',').zip(MOST_ARGON2).all(fits);
+            let is_affordable = costs.split(',').count() == 3 && costs.split(',').zip(MAX_ARGON2_COSTS).all(fits);
             is_affordable && !salt.contains('=') && has_bytes(salt, 8) && has_bytes(hash, 16)
         }
         _ => false,

@@ -4,16 +4,16 @@ use std::cell::RefCell;
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
-use super::report::{Place, Report};
+use super::report::{Location, Report};
 
 #[derive(Debug, Default, clap::Args)]
 pub(super) struct Mappings {
     /// Map the container directory FROM to the local directory TO; may be repeated
-    #[arg(long = "map-path", value_name = "FROM=TO", value_parser = mapping)]
+    #[arg(long = "map-path", value_name = "FROM=TO", value_parser = parse_mapping)]
     all: Vec<(PathBuf, PathBuf)>,
 }
 
-fn mapping(text: &str) -> Result<(PathBuf, PathBuf), String> {
+fn parse_mapping(text: &str) -> Result<(PathBuf, PathBuf), String> {
     let pair = text.split_once('=').filter(|(from, to)| from.starts_with('/') && !to.is_empty());
     let why = "expected an absolute path, `=` and a path of this machine, as in /mosquitto/config=/srv/mqtt";
     pair.map(|(from, to)| (from.into(), to.into())).ok_or_else(|| why.to_owned())
@@ -25,7 +25,7 @@ pub(super) struct Paths {
     dir: PathBuf,
     mappings: Mappings,
     /// The directory of the main file in the official image.
-    in_image: &'static str,
+    image_dir: &'static str,
     /// Paths of the image, and where they were found instead.
     guesses: RefCell<BTreeSet<(PathBuf, PathBuf)>>,
 }
@@ -33,7 +33,7 @@ pub(super) struct Paths {
 impl Paths {
     pub(super) fn new(main: &Path, mappings: Mappings, in_image: &'static str) -> Self {
         let dir = main.parent().unwrap_or(Path::new("")).to_owned();
-        Self { dir, mappings, in_image, guesses: RefCell::default() }
+        Self { dir, mappings, image_dir: in_image, guesses: RefCell::default() }
     }
 
     /// A relative path begins at the directory of the main file.
@@ -49,7 +49,7 @@ impl Paths {
 
     /// Volumes usually have the same layout as the image.
     fn guess(&self, path: &Path) -> Option<PathBuf> {
-        let config = Path::new(self.in_image);
+        let config = Path::new(self.image_dir);
         let found = match path.strip_prefix(config) {
             Ok(rest) => self.dir.join(rest),
             Err(_) => self.dir.join("..").join(path.strip_prefix(config.parent()?).ok()?),
@@ -61,7 +61,7 @@ impl Paths {
         Some(found)
     }
 
-    pub(super) fn report_guesses(&self, top: &Place, report: &mut Report) {
+    pub(super) fn report_guesses(&self, top: &Location, report: &mut Report) {
         for (path, found) in self.guesses.borrow().iter() {
             let (path, found) = (path.display(), found.display());
             report.note(top, format!("{path} is not on this machine, so {found} was used. --map-path changes this"));
@@ -78,12 +78,12 @@ pub(super) fn shell_word(path: &Path) -> String {
 
 #[test]
 fn longest_mapping_wins() {
-    let all = ["/m=/a", "/m/config=/b", "/m/pw=/c/users"].into_iter().filter_map(|it| mapping(it).ok()).collect();
+    let all = ["/m=/a", "/m/config=/b", "/m/pw=/c/users"].into_iter().filter_map(|it| parse_mapping(it).ok()).collect();
     let paths = Paths::new(Path::new("etc/m.conf"), Mappings { all }, "/m/config");
     for (path, found) in [("/m/config/x", "/b/x"), ("/m/configs", "/a/configs"), ("/m/pw", "/c/users"), ("x", "etc/x")]
     {
         assert_eq!(paths.find(path).as_os_str(), found);
     }
-    assert!(mapping("m=/a").is_err() && mapping("/m").is_err());
+    assert!(parse_mapping("m=/a").is_err() && parse_mapping("/m").is_err());
     assert_eq!(shell_word(Path::new("/a b/it's")), "'/a b/it'\\''s'");
 }

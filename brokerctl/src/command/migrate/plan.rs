@@ -8,11 +8,11 @@ use super::global::{Global, boolean};
 use super::lines::Line;
 use super::listener::Listener;
 use super::paths::Paths;
-use super::plugins::{Plugins, Users};
-use super::report::{Effect, Place, Remark, Report};
+use super::plugins::{Plugins, UsedBy};
+use super::reconcile::reconcile;
+use super::report::{Effect, Location, Remark, Report};
 use super::section::Section;
 use super::security::Security;
-use super::settle::settle;
 use super::unsupported::{SINCE_2_1, Scope, unsupported};
 use crate::failure::Failure;
 
@@ -30,19 +30,19 @@ pub(super) struct Plan {
 }
 
 impl Plan {
-    pub(super) fn of(lines: &[Line], main: &Path, paths: &Paths) -> Result<Self, Failure> {
+    pub(super) fn new(lines: &[Line], main: &Path, paths: &Paths) -> Result<Self, Failure> {
         let switch = lines.iter().rfind(|line| line.name == "per_listener_settings");
         let mut reader = Reader {
             main,
             paths,
             plugins: Plugins::default(),
-            has_own_settings: switch.and_then(|line| boolean(line.word())) == Some(true),
+            per_listener: switch.and_then(|line| boolean(line.word())) == Some(true),
             default: None,
             opens_default: false,
             current: HashMap::new(),
             listeners: Vec::new(),
             bridges: Bridges::default(),
-            global: Global::of_mosquitto(),
+            global: Global::for_mosquitto(),
             security: Security::default(),
             report: Report::default(),
             closed: Vec::new(),
@@ -59,7 +59,7 @@ impl Plan {
         }
     }
 
-    pub(super) fn open(&self) -> impl Iterator<Item = &Listener> {
+    pub(super) fn open_listeners(&self) -> impl Iterator<Item = &Listener> {
         self.listeners.iter().filter(|listener| listener.closed.is_empty())
     }
 }
@@ -69,7 +69,7 @@ struct Reader<'m> {
     paths: &'m Paths,
     plugins: Plugins,
     /// `per_listener_settings`
-    has_own_settings: bool,
+    per_listener: bool,
     /// The listener for settings above the first `listener`.
     default: Option<usize>,
     /// Whether `port` or `bind_address` opens this listener.
@@ -112,20 +112,22 @@ impl Reader<'_> {
         if self.bridges.apply(line, paths, &mut self.report) {
             return Some((Scope::Everything, Effect::Same));
         }
-        if let Some(effect) =
-            self.place(line).or_else(|| self.plugin(line)).or_else(|| self.global.apply(name, &line.value))
+        if let Some(effect) = self
+            .select_listener(line)
+            .or_else(|| self.apply_plugin(line))
+            .or_else(|| self.global.apply(name, &line.value))
         {
             return Some((Scope::Everything, effect));
         }
         if Listener::SETTINGS.contains(&name) {
             return Some((Scope::Listener, self.listener(line).apply(line, paths)));
         }
-        let secured = self.secure(line).map(|effect| (Scope::Security, effect));
+        let secured = self.apply_security(line).map(|effect| (Scope::Security, effect));
         secured.or_else(|| unsupported(name, &line.value))
     }
 
     /// Applies settings that create or choose a listener, or have no effect of their own.
-    fn place(&mut self, line: &Line) -> Option<Effect> {
+    fn select_listener(&mut self, line: &Line) -> Option<Effect> {
         match &*line.name {
             "listener" => {
                 self.is_local = false;
@@ -145,7 +147,7 @@ impl Reader<'_> {
             }
             "max_connections" if line.word() == "-1" && !self.current.contains_key(&line.source) => {}
             "per_listener_settings" if boolean(line.word()).is_none() => {
-                return Some(super::global::wrong("per_listener_settings", "is neither true nor false"));
+                return Some(super::global::invalid("per_listener_settings", "is neither true nor false"));
             }
             "per_listener_settings" => {}
             _ => return None,
@@ -153,22 +155,22 @@ impl Reader<'_> {
         Some(Effect::Same)
     }
 
-    fn secure(&mut self, line: &Line) -> Option<Effect> {
+    fn apply_security(&mut self, line: &Line) -> Option<Effect> {
         if !Security::SETTINGS.contains(&&*line.name) {
             return None;
         }
         let paths = self.paths;
-        let security = if self.has_own_settings { &mut self.listener(line).security } else { &mut self.security };
+        let security = if self.per_listener { &mut self.listener(line).security } else { &mut self.security };
         Some(security.apply(line, paths))
     }
 
-    fn plugin(&mut self, line: &Line) -> Option<Effect> {
+    fn apply_plugin(&mut self, line: &Line) -> Option<Effect> {
         let users = match &*line.name {
-            "auth_plugin" | "plugin" if self.has_own_settings => Users::Some(vec![self.listener_at(line)]),
-            "auth_plugin" | "plugin" | "global_plugin" => Users::All,
-            "plugin_load" => Users::Some(Vec::new()),
+            "auth_plugin" | "plugin" if self.per_listener => UsedBy::Some(vec![self.listener_index(line)]),
+            "auth_plugin" | "plugin" | "global_plugin" => UsedBy::All,
+            "plugin_load" => UsedBy::Some(Vec::new()),
             "plugin_use" => {
-                let at = self.listener_at(line);
+                let at = self.listener_index(line);
                 return Some(self.plugins.attach(line, at));
             }
             name => {
@@ -180,7 +182,7 @@ impl Reader<'_> {
         Some(Effect::Same)
     }
 
-    fn default_at(&mut self, line: &Line) -> usize {
+    fn default_index(&mut self, line: &Line) -> usize {
         let next = self.listeners.len();
         let at = *self.default.get_or_insert(next);
         if at == next {
@@ -190,17 +192,17 @@ impl Reader<'_> {
     }
 
     fn default(&mut self, line: &Line) -> &mut Listener {
-        let at = self.default_at(line);
+        let at = self.default_index(line);
         &mut self.listeners[at]
     }
 
     /// The number of the listener to which this line belongs.
-    fn listener_at(&mut self, line: &Line) -> usize {
-        self.current.get(&line.source).copied().unwrap_or_else(|| self.default_at(line))
+    fn listener_index(&mut self, line: &Line) -> usize {
+        self.current.get(&line.source).copied().unwrap_or_else(|| self.default_index(line))
     }
 
     fn listener(&mut self, line: &Line) -> &mut Listener {
-        let at = self.listener_at(line);
+        let at = self.listener_index(line);
         &mut self.listeners[at]
     }
 
@@ -208,11 +210,11 @@ impl Reader<'_> {
         match effect {
             Effect::Same => {}
             Effect::Note(why) => self.report.note(&line.place, why),
-            Effect::Lost(why) => self.report.lose(&line.place, why),
+            Effect::Lost(why) => self.report.warn(&line.place, why),
             Effect::Closes(why) => {
-                self.report.lose(&line.place, why.clone());
+                self.report.warn(&line.place, why.clone());
                 let remark = Remark { place: line.place.clone(), reason: why };
-                if scope == Scope::Listener || (scope == Scope::Security && self.has_own_settings) {
+                if scope == Scope::Listener || (scope == Scope::Security && self.per_listener) {
                     self.listener(line).closed.push(remark);
                 } else {
                     self.closed.push(remark);
@@ -223,10 +225,10 @@ impl Reader<'_> {
 
     fn finish(mut self, is_2_1: bool) -> Plan {
         if self.is_local {
-            self.serve_this_machine();
+            self.bind_localhost();
         }
-        if let Some(why) = self.global.default_limit(is_2_1) {
-            self.report.note(&self.top(), why);
+        if let Some(why) = self.global.default_packet_limit(is_2_1) {
+            self.report.note(&self.first_line(), why);
         }
         if self.plugins.stores_sessions() {
             self.global.set("persistence", "backend", "\"disk\"");
@@ -234,7 +236,7 @@ impl Reader<'_> {
         for at in 0..self.listeners.len() {
             let (before, rest) = self.listeners.split_at_mut(at);
             let Some(listener) = rest.first_mut() else { continue };
-            if !self.has_own_settings {
+            if !self.per_listener {
                 listener.security = self.security.clone();
             }
             self.plugins.apply(at, listener, &mut self.report);
@@ -242,7 +244,7 @@ impl Reader<'_> {
             listener.security.allow_anonymous = Some(listener.allow_anonymous.unwrap_or(general));
             listener.closed.extend(self.closed.iter().cloned());
             listener.check(&mut self.report);
-            if before.iter().any(|other| other.closed.is_empty() && other.takes_place_of(listener)) {
+            if before.iter().any(|other| other.closed.is_empty() && other.conflicts_with(listener)) {
                 let place = listener.place.clone();
                 listener.close(&mut self.report, &place, "`listener`: another listener has this port");
             }
@@ -253,7 +255,7 @@ impl Reader<'_> {
             let place = self.listeners[at].place.clone();
             self.listeners[at].close(&mut self.report, &place, why);
         }
-        let security = settle(&mut self.listeners, &mut self.report);
+        let security = reconcile(&mut self.listeners, &mut self.report);
         let bridges = self.bridges.finish(&mut self.report);
         Plan {
             listeners: self.listeners,
@@ -267,20 +269,20 @@ impl Reader<'_> {
     }
 
     /// The location for remarks about missing lines.
-    fn top(&self) -> Place {
-        Place { file: self.main.display().to_string(), line: 1 }
+    fn first_line(&self) -> Location {
+        Location { file: self.main.display().to_string(), line: 1 }
     }
 
     /// Without a `listener`, mosquitto listens only on localhost, and accepts anonymous clients.
-    fn serve_this_machine(&mut self) {
-        let place = self.top();
+    fn bind_localhost(&mut self) {
+        let place = self.first_line();
         let local = Some("localhost".to_owned());
         match self.listeners.first_mut() {
             None => self.listeners.push(Listener { place, port: 1883, address: local, ..Listener::default() }),
             Some(listener) => {
                 listener.address = local;
                 let why = "without a `listener`, brokerd serves only this machine, as mosquitto's manual says";
-                self.report.lose(&listener.place, why);
+                self.report.warn(&listener.place, why);
             }
         }
     }

@@ -2,10 +2,10 @@
 
 use std::path::Path;
 
-use super::lines::{Line, Named};
+use super::lines::{FileRef, Line};
 use super::listener::Listener;
 use super::paths::Paths;
-use super::report::{Effect, Place, Report};
+use super::report::{Effect, Location, Report};
 use super::security::Import;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -18,7 +18,7 @@ enum Kind {
 }
 
 impl Kind {
-    fn of(library: &str) -> Self {
+    fn from_library(library: &str) -> Self {
         match Path::new(library).file_stem().and_then(|stem| stem.to_str()) {
             Some("mosquitto_acl_file") => Self::AclFile,
             Some("mosquitto_dynamic_security") => Self::DynamicSecurity,
@@ -31,36 +31,36 @@ impl Kind {
 
 /// The listeners that use a plugin.
 #[derive(Debug)]
-pub(super) enum Users {
+pub(super) enum UsedBy {
     All,
     Some(Vec<usize>),
 }
 
 #[derive(Debug)]
 struct Plugin {
-    place: Place,
+    place: Location,
     /// The name in `plugin_load`.
     name: Option<String>,
     kind: Kind,
-    users: Users,
-    file: Option<Named>,
+    used_by: UsedBy,
+    file: Option<FileRef>,
 }
 
 #[derive(Debug, Default)]
 pub(super) struct Plugins(Vec<Plugin>);
 
 impl Plugins {
-    pub(super) fn load(&mut self, line: &Line, users: Users) {
+    pub(super) fn load(&mut self, line: &Line, users: UsedBy) {
         let named = line.value.split_once(char::is_whitespace).filter(|_| line.name == "plugin_load");
-        let kind = Kind::of(named.map_or(&*line.value, |(_, library)| library.trim()));
+        let kind = Kind::from_library(named.map_or(&*line.value, |(_, library)| library.trim()));
         let name = named.map(|(name, _)| name.to_owned());
-        self.0.push(Plugin { place: line.place.clone(), name, kind, users, file: None });
+        self.0.push(Plugin { place: line.place.clone(), name, kind, used_by: users, file: None });
     }
 
     /// `plugin_use`
     pub(super) fn attach(&mut self, line: &Line, listener: usize) -> Effect {
         match self.0.iter_mut().find(|plugin| plugin.name.as_deref() == Some(line.word())) {
-            Some(Plugin { users: Users::Some(listeners), .. }) => {
+            Some(Plugin { used_by: UsedBy::Some(listeners), .. }) => {
                 listeners.push(listener);
                 Effect::Same
             }
@@ -77,7 +77,7 @@ impl Plugins {
             (Kind::AclFile, "acl_file")
             | (Kind::DynamicSecurity, "config_file")
             | (Kind::PasswordFile, "password_file") => {
-                plugin.file = Some(Named::of(line, paths));
+                plugin.file = Some(FileRef::new(line, paths));
                 Effect::Same
             }
             (Kind::DynamicSecurity, "password_init_file") | (Kind::Persistence, _) => {
@@ -96,11 +96,11 @@ impl Plugins {
     pub(super) fn apply(&self, at: usize, listener: &mut Listener, report: &mut Report) {
         for plugin in &self.0 {
             // A loaded plugin may also act on events that belong to no listener.
-            let is_used = match &plugin.users {
-                Users::Some(listeners) => {
+            let is_used = match &plugin.used_by {
+                UsedBy::Some(listeners) => {
                     listeners.contains(&at) || listeners.is_empty() && plugin.kind == Kind::Unknown
                 }
-                Users::All => true,
+                UsedBy::All => true,
             };
             if is_used && let Err(why) = plugin.apply(listener) {
                 listener.close(report, &plugin.place, &format!("`plugin`: {why}"));

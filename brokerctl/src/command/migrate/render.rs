@@ -5,16 +5,16 @@ use std::path::Path;
 
 use super::listener::Listener;
 use super::plan::Plan;
-use super::toml_text::{commented_out, path, toml_list, toml_string};
+use super::toml_text::{commented_out, toml_list, toml_path, toml_string};
 use crate::failure::Failure;
 
 /// The names of the files beside `brokerd.toml`.
 pub(super) const PASSWORDS: &str = "passwords";
 pub(super) const RULES: &str = "acl.conf";
 pub(super) const SECRET: &str = "cluster.secret";
-const MAX_SOCKET: usize = 107;
+const MAX_SOCKET_PATH: usize = 107;
 
-pub(super) struct Written<'a> {
+pub(super) struct ConfigWriter<'a> {
     pub(super) main: &'a Path,
     /// `mosquitto` or `emqx`
     pub(super) program: &'a str,
@@ -26,7 +26,7 @@ pub(super) struct Written<'a> {
     pub(super) has_ipv6: bool,
 }
 
-impl Written<'_> {
+impl ConfigWriter<'_> {
     pub(super) fn config(&self, plan: &Plan) -> Result<String, Failure> {
         let mut text = format!(
             "# Written by `brokerctl migrate {}` from {}.\n# docs/migration.md explains the differences.\n",
@@ -37,15 +37,15 @@ impl Written<'_> {
         for listener in &plan.listeners {
             text += &self.listener(listener, &mut names)?;
         }
-        if plan.open().next().is_none() {
-            text += &self.closed()?;
+        if plan.open_listeners().next().is_none() {
+            text += &self.dummy_listener()?;
         }
         let mut auth = String::new();
         if self.has_passwords {
-            auth += &format!("password_file = {}\n", path(&self.dir.join(PASSWORDS))?);
+            auth += &format!("password_file = {}\n", toml_path(&self.dir.join(PASSWORDS))?);
         }
         if self.has_rules {
-            auth += &format!("acl_file = {}\n", path(&self.dir.join(RULES))?);
+            auth += &format!("acl_file = {}\n", toml_path(&self.dir.join(RULES))?);
         }
         if plan.security.import.is_some() || plan.global.has_bans() {
             auth += "identities = true\n";
@@ -58,7 +58,7 @@ impl Written<'_> {
         }
         let mut global = plan.global.clone();
         if plan.has_cluster {
-            global.set("cluster", "secret_file", path(&self.dir.join(SECRET))?);
+            global.set("cluster", "secret_file", toml_path(&self.dir.join(SECRET))?);
         }
         text += &global.sections();
         for bridge in &plan.bridges {
@@ -101,14 +101,14 @@ impl Written<'_> {
         }
         for (key, file) in [("certificate", &listener.certificate), ("key", &listener.key)] {
             if let Some(file) = file {
-                text += &format!("{key} = {}\n", path(&file.path)?);
+                text += &format!("{key} = {}\n", toml_path(&file.path)?);
             }
         }
         if let Some(ca) = listener.ca.as_ref().filter(|_| listener.checks_certificate.is_some()) {
             let is_required = listener.requires_certificate;
-            text += &format!("client_ca = {}\nrequire_client_certificate = {is_required}\n", path(&ca.path)?);
+            text += &format!("client_ca = {}\nrequire_client_certificate = {is_required}\n", toml_path(&ca.path)?);
             if let Some(crl) = &listener.crl {
-                text += &format!("crl = {}\n", path(&crl.path)?);
+                text += &format!("crl = {}\n", toml_path(&crl.path)?);
             }
         }
         if listener.closed.is_empty() {
@@ -128,14 +128,14 @@ impl Written<'_> {
     }
 
     /// Without any listener, brokerd would open its default one.
-    fn closed(&self) -> Result<String, Failure> {
+    fn dummy_listener(&self) -> Result<String, Failure> {
         let socket = self.dir.join("closed.sock");
-        if socket.as_os_str().len() > MAX_SOCKET {
+        if socket.as_os_str().len() > MAX_SOCKET_PATH {
             return Err(Failure::Usage(
                 "the path of the directory is too long: choose one with at most 95 bytes".into(),
             ));
         }
         let why = "# No listener is open. This socket only replaces brokerd's default listener. Delete it later.";
-        Ok(format!("\n{why}\n[listeners.unix.closed]\nsocket = {}\nmode = \"0000\"\n", path(&socket)?))
+        Ok(format!("\n{why}\n[listeners.unix.closed]\nsocket = {}\nmode = \"0000\"\n", toml_path(&socket)?))
     }
 }

@@ -9,7 +9,7 @@ use crate::failure::Failure;
 
 /// A line of a file.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize)]
-pub(super) struct Place {
+pub(super) struct Location {
     pub(super) file: String,
     /// Counted from 1. It is 0 for an environment variable, whose name is in `file`.
     pub(super) line: usize,
@@ -18,19 +18,19 @@ pub(super) struct Place {
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize)]
 pub(super) struct Remark {
     #[serde(flatten)]
-    pub(super) place: Place,
+    pub(super) place: Location,
     pub(super) reason: String,
 }
 
 impl Remark {
-    pub(super) fn at(place: &Place, reason: impl Into<String>) -> Self {
+    pub(super) fn at(place: &Location, reason: impl Into<String>) -> Self {
         Self { place: place.clone(), reason: reason.into() }
     }
 }
 
 /// A line that makes the input unusable.
 impl From<Remark> for Failure {
-    fn from(Remark { place: Place { file, line }, reason }: Remark) -> Self {
+    fn from(Remark { place: Location { file, line }, reason }: Remark) -> Self {
         Self::Usage(if line == 0 { format!("`{file}`: {reason}") } else { format!("`{file}` line {line}: {reason}") })
     }
 }
@@ -44,11 +44,11 @@ pub(super) struct Report {
 }
 
 impl Report {
-    pub(super) fn lose(&mut self, place: &Place, reason: impl Into<String>) {
+    pub(super) fn warn(&mut self, place: &Location, reason: impl Into<String>) {
         self.lost.push(Remark::at(place, reason));
     }
 
-    pub(super) fn note(&mut self, place: &Place, reason: impl Into<String>) {
+    pub(super) fn note(&mut self, place: &Location, reason: impl Into<String>) {
         self.notes.push(Remark::at(place, reason));
     }
 

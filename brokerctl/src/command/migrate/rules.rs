@@ -6,13 +6,13 @@
 use std::collections::BTreeSet;
 
 use super::acl::{Access, Acl, Rule};
-use super::filter::{allowed, denied, is_shared, quoted, system_level};
+use super::filter::{allow_filter, deny_filter, is_shared, quoted, system_level};
 use super::report::Report;
 
 /// brokerd reads files of up to 16 MiB.
-const LIMIT: usize = 150_000;
+const MAX_RULES: usize = 150_000;
 
-const HEAD: &str = "# Rules from mosquitto. The first matching rule decides. If none matches, access is denied.\n";
+const HEADER: &str = "# Rules from mosquitto. The first matching rule decides. If none matches, access is denied.\n";
 
 #[derive(Debug, Default)]
 struct Lines {
@@ -30,10 +30,10 @@ impl Lines {
     /// Writes the rules for `who`, with the denials first.
     fn add_all(&mut self, who: &str, rules: &[Rule]) {
         for rule in rules.iter().filter(|rule| rule.access == Access::Deny && !is_shared(&rule.topic)) {
-            self.add(&format!("deny {who} all {}", quoted(&denied(&rule.topic))));
+            self.add(&format!("deny {who} all {}", quoted(&deny_filter(&rule.topic))));
         }
         for rule in rules {
-            let Some(filter) = allowed(&rule.topic, rule.is_pattern) else { continue };
+            let Some(filter) = allow_filter(&rule.topic, rule.is_pattern) else { continue };
             let action = match rule.access {
                 Access::Deny => continue,
                 Access::Read => "subscribe",
@@ -48,8 +48,8 @@ impl Lines {
 /// Returns the text of the ACL file, and the number of rules. `users` are those of the password file.
 pub(super) fn write(acl: &Acl, users: &[String], has_anonymous: bool, report: &mut Report) -> (String, usize) {
     let every_rule = acl.users.iter().flat_map(|(_, rules)| rules).chain(&acl.patterns).chain(&acl.anonymous);
-    every_rule.for_each(|rule| remark(rule, report));
-    let mut lines = Lines { text: HEAD.into(), count: 0 };
+    every_rule.for_each(|rule| report_changes(rule, report));
+    let mut lines = Lines { text: HEADER.into(), count: 0 };
     for (name, rules) in &acl.users {
         lines.add_all(&format!("user {}", quoted(name)), rules);
     }
@@ -57,11 +57,11 @@ pub(super) fn write(acl: &Acl, users: &[String], has_anonymous: bool, report: &m
     if grants().next().is_some() {
         lines.text += "\n# mosquitto applies no patterns to client ids and user names that contain + or #.\n";
         for who in ["client-containing", "user-containing"] {
-            lines.add(&format!("deny {who} \"+#\" all {}", everything(grants())));
+            lines.add(&format!("deny {who} \"+#\" all {}", covering_filters(grants())));
         }
     }
     let named: BTreeSet<&str> = users.iter().chain(acl.users.iter().map(|(name, _)| name)).map(|it| &**it).collect();
-    let fits = named.len().saturating_mul(acl.patterns.len() + 1) <= LIMIT;
+    let fits = named.len().saturating_mul(acl.patterns.len() + 1) <= MAX_RULES;
     if !acl.anonymous.is_empty() && has_anonymous && fits {
         lines.text += "\n# The rules below the next comment are only for clients without a user name. If you add a\n\
                        # user, add `deny user NAME all #` for it here.\n";
@@ -69,7 +69,7 @@ pub(super) fn write(acl: &Acl, users: &[String], has_anonymous: bool, report: &m
             let why = "in brokerd, a client id with `+` or `#` also loses the rules for clients without a user name";
             report.note(&pattern.place, why);
         }
-        let rest = everything(acl.anonymous.iter().chain(&acl.patterns));
+        let rest = covering_filters(acl.anonymous.iter().chain(&acl.patterns));
         for name in &named {
             let who = format!("user {}", quoted(name));
             lines.add_all(&who, &acl.patterns);
@@ -81,7 +81,7 @@ pub(super) fn write(acl: &Acl, users: &[String], has_anonymous: bool, report: &m
         let why = if has_anonymous { "there are too many users for this rule" } else { "no such client may connect" };
         for rule in &acl.anonymous {
             let why = format!("this rule for clients without a user name was left out, because {why}");
-            if has_anonymous { report.lose(&rule.place, why) } else { report.note(&rule.place, why) }
+            if has_anonymous { report.warn(&rule.place, why) } else { report.note(&rule.place, why) }
         }
     }
     lines.add_all("all", &acl.patterns);
@@ -89,23 +89,23 @@ pub(super) fn write(acl: &Acl, users: &[String], has_anonymous: bool, report: &m
 }
 
 /// Filters that together match all topics of these rules.
-fn everything<'r>(rules: impl Iterator<Item = &'r Rule>) -> String {
+fn covering_filters<'r>(rules: impl Iterator<Item = &'r Rule>) -> String {
     let systems: BTreeSet<&str> = rules.filter_map(|rule| system_level(&rule.topic)).collect();
     systems.iter().fold("#".to_owned(), |all, level| format!("{all} {}", quoted(&format!("{level}/#"))))
 }
 
-fn remark(rule: &Rule, report: &mut Report) {
+fn report_changes(rule: &Rule, report: &mut Report) {
     let is_denial = rule.access == Access::Deny;
     if is_shared(&rule.topic) {
-        report.lose(&rule.place, "brokerd checks shared subscriptions without `$share/GROUP/` or `$queue/`");
-    } else if is_denial && denied(&rule.topic) != rule.topic {
+        report.warn(&rule.place, "brokerd checks shared subscriptions without `$share/GROUP/` or `$queue/`");
+    } else if is_denial && deny_filter(&rule.topic) != rule.topic {
         let why = "brokerd cannot deny this placeholder alone. It denies everything from this level on";
-        report.lose(&rule.place, why);
-    } else if !is_denial && allowed(&rule.topic, rule.is_pattern).is_none() {
+        report.warn(&rule.place, why);
+    } else if !is_denial && allow_filter(&rule.topic, rule.is_pattern).is_none() {
         let why = "brokerd reads `%c` and `%u` only in patterns and as whole levels. This rule was left out";
-        report.lose(&rule.place, why);
+        report.warn(&rule.place, why);
     } else if matches!(rule.access, Access::Write | Access::ReadWrite) && rule.topic.starts_with("$SYS") {
-        report.lose(&rule.place, "only brokerd publishes to $SYS");
+        report.warn(&rule.place, "only brokerd publishes to $SYS");
     }
 }
 
@@ -143,7 +143,7 @@ mod tests {
     }
 
     #[test]
-    fn users_do_not_get_the_rights_of_anonymous_clients() {
+    fn users_do_not_inherit_anonymous_rules() {
         let (lines, report) = rules(&["bob"], true);
         let expected = [
             "deny user \"bob\" all \"u/x\"",

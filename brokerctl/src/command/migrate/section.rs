@@ -3,7 +3,7 @@
 use std::path::{Path, PathBuf};
 
 use super::report::Remark;
-use super::toml_text::{commented_out, path, toml_text};
+use super::toml_text::{commented_out, toml_path, toml_text};
 use crate::failure::Failure;
 
 pub(super) enum Setting {
@@ -60,8 +60,8 @@ impl Section {
         for (key, setting) in &self.keys {
             let value = match setting {
                 Setting::Toml(toml) => toml.clone(),
-                Setting::Path(file) => path(file)?,
-                Setting::Secret { extension, .. } => path(&dir.join(self.file_name(extension)))?,
+                Setting::Path(file) => toml_path(file)?,
+                Setting::Secret { extension, .. } => toml_path(&dir.join(self.file_name(extension)))?,
             };
             text += &format!("{key} = {value}\n");
         }

@@ -2,16 +2,16 @@
 
 use std::path::PathBuf;
 
-use super::global::{boolean, wrong};
-use super::lines::{Line, Named};
+use super::global::{boolean, invalid};
+use super::lines::{FileRef, Line};
 use super::paths::{Paths, shell_word};
-use super::report::{Effect, Place, Report};
+use super::report::{Effect, Location, Report};
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Security {
     pub(super) allow_anonymous: Option<bool>,
-    pub(super) passwords: Option<Named>,
-    pub(super) rules: Option<Named>,
+    pub(super) passwords: Option<FileRef>,
+    pub(super) rules: Option<FileRef>,
     /// Users that must be imported into brokerd's table: those of the dynamic security plugin, or EMQX's database.
     pub(super) import: Option<Import>,
     /// `auth.sources`, if EMQX asks services or databases.
@@ -20,7 +20,7 @@ pub(super) struct Security {
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Import {
-    pub(super) place: Place,
+    pub(super) place: Location,
     pub(super) file: Option<PathBuf>,
 }
 
@@ -30,12 +30,12 @@ impl Security {
     /// Applies one of [`Self::SETTINGS`].
     pub(super) fn apply(&mut self, line: &Line, paths: &Paths) -> Effect {
         match &*line.name {
-            "password_file" => self.passwords = Some(Named::of(line, paths)),
-            "acl_file" => self.rules = Some(Named::of(line, paths)),
+            "password_file" => self.passwords = Some(FileRef::new(line, paths)),
+            "acl_file" => self.rules = Some(FileRef::new(line, paths)),
             name => {
                 self.allow_anonymous = boolean(line.word());
                 if self.allow_anonymous.is_none() {
-                    return wrong(name, "is neither true nor false");
+                    return invalid(name, "is neither true nor false");
                 }
             }
         }
@@ -50,9 +50,9 @@ impl Security {
         let Some(plugin) = &self.import else { return };
         let file = plugin.file.as_ref().map_or_else(|| "FILE".into(), |file| shell_word(file));
         let why = format!("`plugin`: start brokerd, then import the plugin's users: `brokerctl users import {file}`");
-        report.lose(&plugin.place, why);
+        report.warn(&plugin.place, why);
         if let Some(passwords) = &self.passwords {
-            report.lose(&passwords.place, "`password_file`: brokerd asks only for the users of the plugin");
+            report.warn(&passwords.place, "`password_file`: brokerd asks only for the users of the plugin");
         }
     }
 }

@@ -16,7 +16,7 @@ pub(super) fn commented_out(title: &str, reasons: &[Remark], section: &str) -> S
     section.lines().fold(text, |all, line| format!("{all}# {line}\n"))
 }
 
-pub(super) fn path(path: &Path) -> Result<String, Failure> {
+pub(super) fn toml_path(path: &Path) -> Result<String, Failure> {
     let text = path.to_str().ok_or_else(|| Failure::Usage(format!("`{}` is not UTF-8", path.display())))?;
     Ok(toml_string(text))
 }

@@ -12,7 +12,7 @@ pub(super) enum Scope {
     Security,
 }
 
-const BRIDGE: [&str; 26] = [
+const BRIDGE_SETTINGS: [&str; 26] = [
     "address",
     "addresses",
     "cleansession",
@@ -68,7 +68,7 @@ pub(super) fn unsupported(name: &str, value: &str) -> Option<(Scope, Effect)> {
     let unless = |is_harmless, other| if is_harmless { (Scope::Everything, Effect::Same) } else { other };
     let of_listener = |why: &str| closes(Scope::Listener, why);
     Some(match name {
-        _ if BRIDGE.contains(&name) || name.starts_with("bridge_") => {
+        _ if BRIDGE_SETTINGS.contains(&name) || name.starts_with("bridge_") => {
             lost("is not a setting of a `connection` section in this file")
         }
 

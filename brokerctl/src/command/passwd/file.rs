@@ -11,7 +11,7 @@ use serde::Serialize;
 use crate::failure::Failure;
 
 /// The broker reads no larger file.
-const LARGEST: u64 = 256 << 20;
+const MAX_FILE_SIZE: u64 = 256 << 20;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "lowercase")]
@@ -29,28 +29,28 @@ pub(super) fn edit(path: &Path, user: &str, line: Option<&str>) -> Result<Change
         Err(error) if error.kind() == io::ErrorKind::NotFound => path.to_owned(),
         Err(error) => return Err(failed(error)),
     };
-    let new = New::create(&path).map_err(|error| match error.kind() {
+    let new = TempFile::create(&path).map_err(|error| match error.kind() {
         io::ErrorKind::AlreadyExists => Failure::Failed(format!(
             "`{}` exists: wait for the other brokerctl to finish, or delete this file if none is running",
-            New::beside(&path).display()
+            TempFile::path_for(&path).display()
         )),
         _ => failed(error),
     })?;
     let (text, old) = match File::open(&path) {
         Ok(file) => {
-            let text = files::read_from(&file, LARGEST).and_then(files::decode);
+            let text = files::read_from(&file, MAX_FILE_SIZE).and_then(files::decode);
             let text = text.map_err(|why| Failure::Failed(format!("`{}` {why}", path.display())))?;
             (text, Some(file.metadata().map_err(failed)?))
         }
         Err(error) if error.kind() == io::ErrorKind::NotFound => (String::new(), None),
         Err(error) => return Err(failed(error)),
     };
-    let (text, change) = changed(&text, user, line)?;
+    let (text, change) = apply_edit(&text, user, line)?;
     new.replace(&path, &text, old).map_err(failed)?;
     Ok(change)
 }
 
-fn changed(text: &str, user: &str, line: Option<&str>) -> Result<(String, Change), Failure> {
+fn apply_edit(text: &str, user: &str, line: Option<&str>) -> Result<(String, Change), Failure> {
     let is_of_user = |line: &str| line.split_once(':').is_some_and(|(name, _)| name.trim_end() == user);
     let places: Vec<usize> =
         files::lines(text).filter(|(_, line)| is_of_user(line)).map(|(line, _)| line - 1).collect();
@@ -78,20 +78,20 @@ fn changed(text: &str, user: &str, line: Option<&str>) -> Result<(String, Change
 }
 
 /// The new file. Its existence locks out other edits. Deleted on drop.
-struct New {
+struct TempFile {
     file: File,
     path: PathBuf,
 }
 
-impl New {
-    fn beside(path: &Path) -> PathBuf {
+impl TempFile {
+    fn path_for(path: &Path) -> PathBuf {
         let mut name = path.as_os_str().to_owned();
         name.push(".new");
         name.into()
     }
 
     fn create(path: &Path) -> io::Result<Self> {
-        let new = Self::beside(path);
+        let new = Self::path_for(path);
         let file = OpenOptions::new().write(true).create_new(true).mode(0o600).open(&new)?;
         Ok(Self { file, path: new })
     }
@@ -113,7 +113,7 @@ impl New {
     }
 }
 
-impl Drop for New {
+impl Drop for TempFile {
     fn drop(&mut self) {
         let _ = std::fs::remove_file(&self.path); // already gone after the rename
     }

@@ -10,7 +10,7 @@ use crate::failure::Failure;
 /// MQTT carries no longer names or passwords.
 pub(super) const MAX_LENGTH: usize = 65_535;
 /// Ctrl-C and Ctrl-D, which the terminal passes on as bytes here.
-const GIVE_UP: [u8; 2] = [0x03, 0x04];
+const CANCEL: [u8; 2] = [0x03, 0x04];
 /// The bytes that terminals send for Backspace.
 const ERASE: [u8; 2] = [0x08, 0x7f];
 
@@ -36,7 +36,7 @@ pub(super) fn from_terminal(user: &str) -> Result<Vec<u8>, Failure> {
         return Err(Failure::Usage("standard input is not a terminal: pass the password with --stdin".into()));
     }
     let failed = |error: io::Error| Failure::Failed(format!("cannot read from the terminal: {error}"));
-    let mut silent = Silent::new().map_err(failed)?;
+    let mut silent = NoEcho::new().map_err(failed)?;
     let mut ask =
         |prompt: &str| silent.ask(prompt).map_err(failed)?.ok_or_else(|| Failure::Failed("nothing was changed".into()));
     let password = ask(&format!("Password of {user}: "))?;
@@ -47,12 +47,12 @@ pub(super) fn from_terminal(user: &str) -> Result<Vec<u8>, Failure> {
 }
 
 /// The terminal, without echo until this is dropped.
-struct Silent {
+struct NoEcho {
     terminal: File,
-    before: Termios,
+    saved_modes: Termios,
 }
 
-impl Silent {
+impl NoEcho {
     fn new() -> io::Result<Self> {
         let terminal = File::options().read(true).write(true).open("/dev/tty")?;
         let before = tcgetattr(&terminal)?;
@@ -62,7 +62,7 @@ impl Silent {
         modes.special_codes[SpecialCodeIndex::VMIN] = 1;
         modes.special_codes[SpecialCodeIndex::VTIME] = 0;
         tcsetattr(&terminal, OptionalActions::Flush, &modes)?;
-        Ok(Self { terminal, before })
+        Ok(Self { terminal, saved_modes: before })
     }
 
     /// Reads a line. `None` if the user cancels.
@@ -70,7 +70,7 @@ impl Silent {
         self.terminal.write_all(prompt.as_bytes())?;
         let (mut line, mut byte) = (Vec::new(), [0]);
         let is_given = loop {
-            if self.terminal.read(&mut byte)? == 0 || GIVE_UP.contains(&byte[0]) {
+            if self.terminal.read(&mut byte)? == 0 || CANCEL.contains(&byte[0]) {
                 break false;
             }
             match byte[0] {
@@ -89,8 +89,8 @@ impl Silent {
     }
 }
 
-impl Drop for Silent {
+impl Drop for NoEcho {
     fn drop(&mut self) {
-        let _ = tcsetattr(&self.terminal, OptionalActions::Flush, &self.before);
+        let _ = tcsetattr(&self.terminal, OptionalActions::Flush, &self.saved_modes);
     }
 }

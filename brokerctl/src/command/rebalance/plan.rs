@@ -5,13 +5,13 @@ use std::collections::BTreeMap;
 use proto::admin::{Bridge, Sight};
 use serde::Serialize;
 
+use crate::drain::{self, NodeReports};
 use crate::failure::Failure;
-use crate::moving::{self, Sights};
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct Thresholds {
     /// Threshold for moving clients off a node, as a multiple of the average client count
-    #[arg(long, default_value_t = 1.1, value_name = "TIMES", value_parser = relative, alias = "rel-conn-threshold")]
+    #[arg(long, default_value_t = 1.1, value_name = "TIMES", value_parser = parse_relative, alias = "rel-conn-threshold")]
     relative: f64,
     /// Move clients only off nodes that have this many clients more than the average
     #[arg(long, default_value_t = 0, hide_default_value = true, value_name = "CLIENTS", alias = "abs-conn-threshold")]
@@ -23,14 +23,14 @@ pub(crate) struct Thresholds {
 
 impl Thresholds {
     /// The clients to move between the chosen members.
-    pub(super) fn plan(&self, sights: &Sights) -> Result<Vec<Move>, Failure> {
-        Ok(plan(self.members(sights)?.iter().map(|(name, sight)| (&**name, moving::connected(sight))).collect(), self))
+    pub(super) fn plan(&self, sights: &NodeReports) -> Result<Vec<Move>, Failure> {
+        Ok(plan(self.members(sights)?.iter().map(|(name, sight)| (&**name, drain::connected(sight))).collect(), self))
     }
 
     /// The offline sessions and bridges to move. `bridges` has the bridges of each node.
     pub(super) fn transfers(
         &self,
-        sights: &Sights,
+        sights: &NodeReports,
         bridges: &[(String, Vec<Bridge>)],
     ) -> Result<Vec<Transfer>, Failure> {
         let counts = offline_counts(self.members(sights)?);
@@ -45,8 +45,8 @@ impl Thresholds {
         Ok(all.into_iter().map(|((from, to), (sessions, bridges))| Transfer { from, to, sessions, bridges }).collect())
     }
 
-    fn members<'s>(&self, sights: &'s Sights) -> Result<Vec<&'s (String, Sight)>, Failure> {
-        let mut nodes = names(&self.nodes);
+    fn members<'s>(&self, sights: &'s NodeReports) -> Result<Vec<&'s (String, Sight)>, Failure> {
+        let mut nodes = split_names(&self.nodes);
         nodes.sort();
         nodes.dedup();
         if nodes.len() == 1 {
@@ -57,12 +57,12 @@ impl Thresholds {
 }
 
 /// Splits lists that are separated by spaces, as in `emqx_ctl`.
-pub(super) fn names(given: &[String]) -> Vec<String> {
+pub(super) fn split_names(given: &[String]) -> Vec<String> {
     // An empty name remains, and is refused later. Without it, the command would apply to all members.
     given.iter().flat_map(|names| names.trim().split(' ')).map(str::to_owned).collect()
 }
 
-fn relative(text: &str) -> Result<f64, String> {
+fn parse_relative(text: &str) -> Result<f64, String> {
     let times: f64 = text.parse().map_err(|_| "must be a number, as in 1.1")?;
     if (1.0..=100.0).contains(&times) { Ok(times) } else { Err("must be from 1 to 100".into()) }
 }
@@ -94,8 +94,8 @@ fn offline_counts<'s>(nodes: impl IntoIterator<Item = &'s (String, Sight)>) -> V
 }
 
 /// The node with far more offline sessions than the others, as after a failover, and their number.
-pub(crate) fn crowded_node(nodes: &[(String, Sight)]) -> Option<(String, u64)> {
-    let counts = offline_counts(nodes.iter().filter(|(_, sight)| moving::is_taking(sight)));
+pub(crate) fn overloaded_node(nodes: &[(String, Sight)]) -> Option<(String, u64)> {
+    let counts = offline_counts(nodes.iter().filter(|(_, sight)| drain::accepts_clients(sight)));
     let from =
         plan(counts.clone(), &Thresholds { relative: 1.3, absolute: 500, nodes: Vec::new() }).into_iter().next()?.from;
     counts.into_iter().find(|(name, _)| *name == from).map(|(_, sessions)| (from, sessions))
@@ -158,13 +158,13 @@ mod tests {
         };
         (name.into(), sight)
     }
-    fn sights(nodes: &[(String, Sight)]) -> Sights {
-        let mut sights = Sights::default();
+    fn reports(nodes: &[(String, Sight)]) -> NodeReports {
+        let mut sights = NodeReports::default();
         sights.nodes = nodes.to_vec();
         sights
     }
     fn moves_by(thresholds: &Thresholds, nodes: &[(String, Sight)]) -> Vec<(String, String, u64)> {
-        let moves = thresholds.plan(&sights(nodes)).unwrap_or_default();
+        let moves = thresholds.plan(&reports(nodes)).unwrap_or_default();
         moves.into_iter().map(|one| (one.from, one.to, one.clients)).collect()
     }
     fn moves(nodes: &[(String, Sight)]) -> Vec<(String, String, u64)> {
@@ -175,7 +175,7 @@ mod tests {
     }
 
     #[test]
-    fn bridges_move_only_to_nodes_that_have_their_sections() {
+    fn bridges_move_only_to_configured_nodes() {
         let node = |name: &str, state: &str, bridges: &[&str]| {
             let bridge = |name: &&str| Bridge { name: (*name).into(), state: state.into(), ..Bridge::default() };
             (name.to_owned(), bridges.iter().map(bridge).collect())
@@ -186,7 +186,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_above_the_average_goes_to_who_is_below() {
+    fn excess_moves_to_nodes_below_average() {
         let nodes = [node("a", 90, "off"), node("b", 0, "off"), node("c", 0, "off")];
         assert_eq!(moves(&nodes), [row("a", "c", 30), row("a", "b", 30)]);
         let nodes = [node("a", 70, "off"), node("b", 50, "off"), node("c", 0, "off")];
@@ -194,7 +194,7 @@ mod tests {
     }
 
     #[test]
-    fn a_small_difference_moves_nobody() {
+    fn small_imbalance_is_ignored() {
         assert!(moves(&[node("a", 105, "off"), node("b", 95, "off")]).is_empty());
         assert!(moves(&[node("a", 2, "off"), node("b", 1, "off")]).is_empty(), "no better after it");
         assert!(moves(&[node("a", 9, "off")]).is_empty());
@@ -202,7 +202,7 @@ mod tests {
     }
 
     #[test]
-    fn a_node_that_is_drained_gets_and_gives_nothing() {
+    fn drained_node_is_excluded() {
         let nodes = [node("a", 100, "off"), node("b", 0, "drained"), node("c", 0, "off")];
         assert_eq!(moves(&nodes), [row("a", "c", 50)]);
     }
@@ -214,8 +214,8 @@ mod tests {
         assert_eq!(moves_by(&by(0, "a b"), &nodes), [row("a", "b", 30)]);
         assert_eq!(moves_by(&by(29, "b a"), &nodes), [row("a", "b", 30)]);
         assert!(moves_by(&by(30, "a b"), &nodes).is_empty());
-        assert!(matches!(by(0, "a").plan(&sights(&nodes)), Err(Failure::Usage(_))));
-        assert!(matches!(by(0, "").plan(&sights(&nodes)), Err(Failure::Usage(_))));
-        assert!(matches!(by(0, "a d").plan(&sights(&nodes)), Err(Failure::NotFound(_))));
+        assert!(matches!(by(0, "a").plan(&reports(&nodes)), Err(Failure::Usage(_))));
+        assert!(matches!(by(0, "").plan(&reports(&nodes)), Err(Failure::Usage(_))));
+        assert!(matches!(by(0, "a d").plan(&reports(&nodes)), Err(Failure::NotFound(_))));
     }
 }

@@ -9,7 +9,7 @@ use proto::admin::{RuleOrder, Silent, Told};
 use serde_json::{Value, json};
 
 use super::file::{self, Flags, Keys};
-use super::show::{self, unknown};
+use super::show::{self, no_such_rule};
 use crate::api::{Api, Scope};
 use crate::args::Format;
 use crate::failure::Failure;
@@ -21,7 +21,7 @@ use crate::text::printable;
 const MAX_REQUEST: usize = 200 << 10;
 
 #[derive(Debug, clap::Args)]
-pub(crate) struct Given {
+pub(crate) struct RuleArgs {
     /// File with SQL, a rule in JSON, or TOML with `[rules.NAME]` sections; `-` is standard input.
     /// Or the id of the rule, if flags have its keys
     #[arg(value_name = "FILE|ID")]
@@ -36,7 +36,7 @@ pub(crate) struct Given {
     flags: Flags,
 }
 
-impl Given {
+impl RuleArgs {
     pub(super) async fn run(self, session: &mut Session<'_>, what: What) -> Result<(), Failure> {
         let source = self.source.to_string_lossy();
         let has_keys = self.flags.changes_keys() || self.description.is_some();
@@ -51,17 +51,17 @@ impl Given {
                 "there is no file `{source}`: name a file, or give the rule with --sql"
             )));
         } else {
-            self.flags.read(&self.source)?.one()?
+            self.flags.read(&self.source)?.single_rule()?
         };
         for (key, text) in [("sql", self.sql), ("description", self.description)] {
             keys.extend(text.map(|text| (key.to_owned(), text.into())));
         }
         let id = file::id(&keys).ok_or_else(|| Failure::Usage("the rule has no id: give one with --rule".into()))?;
-        order(session, what, id.to_owned(), encoded(keys)?).await
+        apply_change(session, what, id.to_owned(), encode_rule(keys)?).await
     }
 }
 
-pub(super) fn encoded(keys: Keys) -> Result<String, Failure> {
+pub(super) fn encode_rule(keys: Keys) -> Result<String, Failure> {
     let text = Value::Object(keys).to_string();
     if text.len() > MAX_REQUEST {
         return Err(Failure::Usage(format!("the rule has {} bytes, more than a rule may have: split it", text.len())));
@@ -69,7 +69,7 @@ pub(super) fn encoded(keys: Keys) -> Result<String, Failure> {
     Ok(text)
 }
 
-pub(super) async fn order(
+pub(super) async fn apply_change(
     session: &mut Session<'_>,
     what: What,
     id: String,
@@ -80,7 +80,7 @@ pub(super) async fn order(
     }
     let mut api = Api::connect(&session.global).await?;
     let question = Question::Rule(RuleOrder { what: what.into(), id: id.clone(), definition });
-    let Answer::RuleChanged(changed) = api.ask_here(question).await? else { return Err(Failure::unexpected()) };
+    let Answer::RuleChanged(changed) = api.ask_local(question).await? else { return Err(Failure::unexpected()) };
     match changed.why {
         why if why.is_empty() => {}
         why if changed.is_unknown => return Err(Failure::NotFound(why)),
@@ -94,7 +94,7 @@ pub(super) async fn order(
         What::Disable => "disabled",
         What::Update | What::Nothing => "updated",
     };
-    tell(session, &id, done, &changed.nodes)?;
+    print_results(session, &id, done, &changed.nodes)?;
     let silent = |told: Told| Silent {
         reason: format!("{}; the change applies there once the link is back", told.error),
         node: told.node,
@@ -114,7 +114,7 @@ pub(super) async fn order(
     Ok(())
 }
 
-fn tell(session: &mut Session<'_>, id: &str, done: &str, nodes: &[Told]) -> Result<(), Failure> {
+fn print_results(session: &mut Session<'_>, id: &str, done: &str, nodes: &[Told]) -> Result<(), Failure> {
     if session.global.output == Format::Json {
         let node = |told: &Told| json!({ "node": told.node, "error": Some(&told.error).filter(|why| !why.is_empty()) });
         return json(session.out, &json!({ "id": id, "nodes": nodes.iter().map(node).collect::<Vec<_>>() }));
@@ -131,8 +131,8 @@ pub(super) async fn reset(session: &mut Session<'_>, id: &str) -> Result<(), Fai
     let found = gathered.answers.iter().filter(|(_, answer)| matches!(answer, Answer::Ordered(it) if it.is_found));
     let nodes: Vec<_> = found.map(|(node, _)| Told { node: node.clone(), ..Told::default() }).collect();
     if nodes.is_empty() {
-        return Err(gathered.not_found(unknown(id)));
+        return Err(gathered.not_found(no_such_rule(id)));
     }
-    tell(session, id, "has counts of 0", &nodes)?;
-    gathered.complete()
+    print_results(session, id, "has counts of 0", &nodes)?;
+    gathered.ensure_complete()
 }

@@ -25,7 +25,7 @@ pub(super) struct Flags {
     rule: Option<String>,
     /// Replaces the actions, and can be repeated: TYPE:NAME for a bridge, republish:TOPIC, console,
     /// reject, or an action in JSON
-    #[arg(long, value_parser = action)]
+    #[arg(long, value_parser = parse_action)]
     action: Vec<Value>,
     /// Topic for the messages for which the rule fails; empty for none
     #[arg(long, value_name = "TOPIC")]
@@ -41,7 +41,7 @@ pub(super) struct RuleFile {
     pub(super) bridges: Map<String, Value>,
 }
 
-fn action(text: &str) -> Result<Value, String> {
+fn parse_action(text: &str) -> Result<Value, String> {
     if text.trim_start().starts_with('{') {
         return serde_json::from_str(text).map_err(|error| format!("invalid JSON: {error}"));
     }
@@ -53,7 +53,7 @@ fn action(text: &str) -> Result<Value, String> {
 }
 
 /// Reads a file or a pipe. `-` is standard input.
-pub(super) fn bytes(path: &Path) -> Result<Vec<u8>, Failure> {
+pub(super) fn read_bytes(path: &Path) -> Result<Vec<u8>, Failure> {
     let read = if path == "-" {
         files::read_from(std::io::stdin().lock(), MAX_BYTES)
     } else {
@@ -80,11 +80,11 @@ impl Flags {
     pub(super) fn read(&self, path: &Path) -> Result<RuleFile, Failure> {
         let name = if path == "-" { "standard input".to_owned() } else { path.display().to_string() };
         let mut file = RuleFile { name, rules: Vec::new(), bridges: Map::new() };
-        let text = files::decode(bytes(path)?).map_err(|why| file.wrong(why))?;
+        let text = files::decode(read_bytes(path)?).map_err(|why| file.usage_error(why))?;
         if is_toml(path, &text) {
-            (file.rules, file.bridges) = sections(&text).map_err(|why| file.wrong(why))?;
+            (file.rules, file.bridges) = parse_sections(&text).map_err(|why| file.usage_error(why))?;
         } else {
-            let mut keys = single(&text).map_err(|why| file.wrong(why))?;
+            let mut keys = parse_single(&text).map_err(|why| file.usage_error(why))?;
             let stem = path.file_stem().filter(|_| path != "-").map(|stem| stem.to_string_lossy().into_owned());
             if let Some(id) = self.rule.clone().or(stem) {
                 keys.entry("id").or_insert(id.into());
@@ -104,20 +104,20 @@ impl Flags {
 }
 
 impl RuleFile {
-    pub(super) fn wrong(&self, why: impl Display) -> Failure {
+    pub(super) fn usage_error(&self, why: impl Display) -> Failure {
         Failure::Usage(format!("{}: {why}", self.name))
     }
 
     fn ids(&self) -> String {
-        const SHOWN: usize = 10;
-        let more = self.rules.get(SHOWN).map(|_| "...");
-        self.rules.iter().filter_map(id).take(SHOWN).chain(more).collect::<Vec<_>>().join(", ")
+        const MAX_SHOWN: usize = 10;
+        let more = self.rules.get(MAX_SHOWN).map(|_| "...");
+        self.rules.iter().filter_map(id).take(MAX_SHOWN).chain(more).collect::<Vec<_>>().join(", ")
     }
 
-    pub(super) fn one(&self) -> Result<Keys, Failure> {
+    pub(super) fn single_rule(&self) -> Result<Keys, Failure> {
         match self.rules.as_slice() {
             [one] => Ok(one.clone()),
-            all => Err(self.wrong(format!("has {} rules: choose one of {} with --rule", all.len(), self.ids()))),
+            all => Err(self.usage_error(format!("has {} rules: choose one of {} with --rule", all.len(), self.ids()))),
         }
     }
 }
@@ -150,7 +150,7 @@ fn is_toml(path: &Path, text: &str) -> bool {
     }
 }
 
-fn single(text: &str) -> Result<Keys, String> {
+fn parse_single(text: &str) -> Result<Keys, String> {
     if !text.trim_start().starts_with(['{', '[']) {
         return Ok(Keys::from_iter([("sql".to_owned(), text.trim_end().into())]));
     }
@@ -159,7 +159,7 @@ fn single(text: &str) -> Result<Keys, String> {
 }
 
 /// The rules and the bridges of a configuration. Its other keys are not checked.
-fn sections(text: &str) -> Result<(Vec<Keys>, Map<String, Value>), String> {
+fn parse_sections(text: &str) -> Result<(Vec<Keys>, Map<String, Value>), String> {
     // The full error quotes the line, which may contain a secret.
     let mut all: Map<String, Value> = toml::from_str(text).map_err(|error| {
         let before = error.span().and_then(|span| text.get(..span.start)).unwrap_or_default();

@@ -47,7 +47,7 @@ pub(crate) enum Rules {
   brokerctl rules add hot.json
   brokerctl rules add hot.sql --action 'republish:alerts/${clientid}'
   brokerctl rules add all --sql 'SELECT * FROM \"t/#\"' --action http:shop")]
-    Add(change::Given),
+    Add(change::RuleArgs),
     /// Change a stored rule on all nodes
     ///
     /// SQL, JSON and flags replace only the keys that they have. A section of a TOML file replaces
@@ -55,7 +55,7 @@ pub(crate) enum Rules {
     #[command(after_help = "Examples:
   brokerctl rules update hot.sql
   brokerctl rules update hot --action console --action http:alerts")]
-    Update(change::Given),
+    Update(change::RuleArgs),
     /// Delete a stored rule on all nodes
     #[command(after_help = "Example:
   brokerctl rules delete hot")]
@@ -98,14 +98,14 @@ impl Rules {
     pub(crate) async fn run(self, session: &mut Session<'_>) -> Result<(), Failure> {
         match self {
             Self::List => show::list(session).await,
-            Self::Show { id } => show::one(session, &id).await,
+            Self::Show { id } => show::show(session, &id).await,
             Self::Test(test) => test.run(session),
             Self::Try(trial) => trial.run(session).await,
             Self::Add(given) => given.run(session, What::Add).await,
             Self::Update(given) => given.run(session, What::Update).await,
-            Self::Delete { id } => change::order(session, What::Delete, id, String::new()).await,
-            Self::Enable { id } => change::order(session, What::Enable, id, String::new()).await,
-            Self::Disable { id } => change::order(session, What::Disable, id, String::new()).await,
+            Self::Delete { id } => change::apply_change(session, What::Delete, id, String::new()).await,
+            Self::Enable { id } => change::apply_change(session, What::Enable, id, String::new()).await,
+            Self::Disable { id } => change::apply_change(session, What::Disable, id, String::new()).await,
             Self::Reset { id } => change::reset(session, &id).await,
             Self::Reload { dry_run } => super::conf::reload::run(session, dry_run).await,
         }

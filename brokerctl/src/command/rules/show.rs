@@ -36,7 +36,7 @@ pub(super) async fn gather(
     Ok((rules, answers))
 }
 
-pub(super) fn unknown(id: &str) -> String {
+pub(super) fn no_such_rule(id: &str) -> String {
     format!("there is no rule `{id}`: `brokerctl rules list` shows all rules")
 }
 
@@ -67,7 +67,7 @@ pub(super) async fn list(session: &mut Session<'_>) -> Result<(), Failure> {
     let shown = rules.values().take(limit.unwrap_or(usize::MAX));
     if session.global.output == Format::Json {
         json(session.out, &shown.map(document).collect::<Vec<_>>())?;
-        return answers.complete();
+        return answers.ensure_complete();
     }
     let mut table = session.table(&["ID", "STATE", "ORIGIN", "MATCHED", "PASSED", "ERRORS", "FROM"]);
     for rule in shown {
@@ -77,15 +77,15 @@ pub(super) async fn list(session: &mut Session<'_>) -> Result<(), Failure> {
         table.push(texts.into_iter().chain(counts).chain([rule.state.sources.join(", ")]).collect())?;
     }
     table.flush()?;
-    if rules.is_empty() && answers.is_whole() {
+    if rules.is_empty() && answers.is_complete() {
         writeln!(session.err, "No rules. `brokerctl rules add --help` shows how to add one.")?;
     }
-    answers.complete()
+    answers.ensure_complete()
 }
 
-pub(super) async fn one(session: &mut Session<'_>, id: &str) -> Result<(), Failure> {
+pub(super) async fn show(session: &mut Session<'_>, id: &str) -> Result<(), Failure> {
     let (rules, answers) = gather(session, Some(id)).await?;
-    let Some(rule) = rules.get(id) else { return Err(answers.not_found(unknown(id))) };
+    let Some(rule) = rules.get(id) else { return Err(answers.not_found(no_such_rule(id))) };
     if session.global.output == Format::Json {
         let mut document = document(rule);
         let nodes = rule.counts.iter().map(|(node, counts)| json!({ "node": node, "metrics": counts.named() }));
@@ -99,7 +99,7 @@ pub(super) async fn one(session: &mut Session<'_>, id: &str) -> Result<(), Failu
         print_counts(session, rule)?;
         print_errors(session, rule)?;
     }
-    answers.complete()
+    answers.ensure_complete()
 }
 
 fn print_definition(session: &mut Session<'_>, rule: &ClusterRule) -> Result<(), Failure> {
@@ -132,8 +132,8 @@ fn print_counts(session: &mut Session<'_>, rule: &ClusterRule) -> Result<(), Fai
 }
 
 fn print_errors(session: &mut Session<'_>, rule: &ClusterRule) -> Result<(), Failure> {
-    const SHOWN: usize = 10;
-    for (number, (node, error)) in rule.last_errors().into_iter().take(SHOWN).enumerate() {
+    const MAX_SHOWN: usize = 10;
+    for (number, (node, error)) in rule.last_errors().into_iter().take(MAX_SHOWN).enumerate() {
         write!(session.out, "{}", if number == 0 { "\nLast errors, the newest first:\n" } else { "" })?;
         paragraph(session.out, &format!("{} {node} {}: {}", rfc3339(error.at), error.topic, error.message))?;
     }

@@ -53,23 +53,23 @@ pub(crate) struct Test {
     qos: Option<u8>,
     /// Test an event: client.connected, client.disconnected, session.subscribed or
     /// session.unsubscribed. `$bridges/mqtt:NAME` is a message that a bridge has fetched
-    #[arg(long, value_name = "NAME", value_parser = event)]
+    #[arg(long, value_name = "NAME", value_parser = parse_event)]
     event: Option<String>,
     /// Further fields as a JSON object, as in '{"reason": "keepalive_timeout"}'
-    #[arg(long, value_name = "JSON", value_parser = object)]
+    #[arg(long, value_name = "JSON", value_parser = parse_object)]
     context: Option<Keys>,
     #[command(flatten)]
     flags: Flags,
 }
 
 #[derive(Serialize)]
-struct Tested<'a> {
+struct TestResult<'a> {
     id: &'a str,
     #[serde(flatten)]
     report: Report,
 }
 
-fn event(name: &str) -> Result<String, String> {
+fn parse_event(name: &str) -> Result<String, String> {
     match name.trim_start_matches("$events/") {
         "message.publish" | "message_publish" => Ok("message.publish".into()),
         of_bridge if of_bridge.starts_with("$bridges/mqtt:") => Ok(of_bridge.into()),
@@ -79,7 +79,7 @@ fn event(name: &str) -> Result<String, String> {
     }
 }
 
-fn object(text: &str) -> Result<Keys, String> {
+fn parse_object(text: &str) -> Result<Keys, String> {
     serde_json::from_str(text).map_err(|error| format!("is no JSON object: {error}"))
 }
 
@@ -91,11 +91,11 @@ impl Test {
         let rules = compile(session, &self.flags.read(&self.file)?)?;
         let context = self.context()?;
         let report = |rule: &Rule| rule.test(Input::Context(&context), Limits::default());
-        let tested: Vec<_> = rules.iter().map(|rule| Tested { id: rule.id(), report: report(rule) }).collect();
+        let tested: Vec<_> = rules.iter().map(|rule| TestResult { id: rule.id(), report: report(rule) }).collect();
         match session.global.output {
             Format::Json => json(session.out, &tested)?,
             Format::Table => {
-                for (number, Tested { id, report }) in tested.iter().enumerate() {
+                for (number, TestResult { id, report }) in tested.iter().enumerate() {
                     write!(session.out, "{}", if number == 0 { "" } else { "\n" })?;
                     report::field(session.out, "rule", id)?;
                     report::print(session.out, report)?;
@@ -111,7 +111,7 @@ impl Test {
         // `event_type` is the name in the HTTP API.
         if let Some(given) = fields.remove("event_type").or_else(|| fields.remove("event")) {
             let wrong = |why| Failure::Usage(format!("--context: {given} is no event: {why}"));
-            fields.insert("event".into(), event(given.as_str().unwrap_or_default()).map_err(wrong)?.into());
+            fields.insert("event".into(), parse_event(given.as_str().unwrap_or_default()).map_err(wrong)?.into());
         }
         let given = [
             ("topic", json!(self.topic)),
@@ -130,16 +130,16 @@ impl Test {
         if let Some(topic) = self.topic.filter(|topic| is_message && !mqtt::topic::valid_name(topic)) {
             return Err(Failure::Usage(format!("--topic `{topic}` is empty or has a wildcard: give a topic name")));
         }
-        let payload = self.payload_file.as_deref().map(file::bytes).transpose()?;
+        let payload = self.payload_file.as_deref().map(file::read_bytes).transpose()?;
         let now = SystemTime::UNIX_EPOCH.elapsed().map_or(0, millis);
         Ok(Context { fields, payload, seed: RandomState::new().hash_one(now).into() }.with_defaults(now))
     }
 }
 
 fn compile(session: &mut Session<'_>, file: &RuleFile) -> Result<Vec<Rule>, Failure> {
-    let (mut sinks, mut rules) = (sinks::read(&file.bridges).map_err(|why| file.wrong(why))?, Vec::new());
+    let (mut sinks, mut rules) = (sinks::read(&file.bridges).map_err(|why| file.usage_error(why))?, Vec::new());
     for keys in &file.rules {
-        let mut definition = file::definition(keys).map_err(|why| file.wrong(why))?;
+        let mut definition = file::definition(keys).map_err(|why| file.usage_error(why))?;
         // The name of a file need not be a valid id.
         definition.id = definition.id.replace(|c: char| !c.is_ascii_alphanumeric() && c != '-', "_");
         if definition.id.is_empty() {
@@ -153,7 +153,7 @@ fn compile(session: &mut Session<'_>, file: &RuleFile) -> Result<Vec<Rule>, Fail
                 printable(&name)
             )?;
         }
-        rules.push(Rule::compile(definition, &sinks).map_err(|mistake| file.wrong(format!("{place}{mistake}")))?);
+        rules.push(Rule::compile(definition, &sinks).map_err(|mistake| file.usage_error(format!("{place}{mistake}")))?);
     }
     Ok(rules)
 }

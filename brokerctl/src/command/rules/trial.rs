@@ -24,7 +24,7 @@ use crate::time::millis;
 
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(2);
 /// The limit in a table for each kind of sample: with rows, without rows, and failed. JSON has all samples.
-const SHOWN: usize = 3;
+const MAX_SAMPLES: usize = 3;
 
 /// Run a rule on live traffic, and send nothing
 ///
@@ -47,16 +47,16 @@ pub(crate) struct Trial {
 
 impl Trial {
     pub(super) async fn run(self, session: &mut Session<'_>) -> Result<(), Failure> {
-        let mut keys = self.flags.read(&self.file)?.one()?;
+        let mut keys = self.flags.read(&self.file)?.single_rule()?;
         keys.remove("id"); // the name of a file need not be a valid id
-        let (definition, trial) = (change::encoded(keys)?, RandomState::new().hash_one(std::process::id()));
+        let (definition, trial) = (change::encode_rule(keys)?, RandomState::new().hash_one(std::process::id()));
         let order = |what: What| TrialOrder { what: what.into(), trial, ..TrialOrder::default() };
         let mut api = Api::connect(&session.global).await?;
         // Before the start, so that no Ctrl-C leaves a trial behind.
         let mut interrupt = signal(SignalKind::interrupt())?;
         let start = TrialOrder { definition, lasts_ms: millis(self.lasts), ..order(What::Start) };
         let started = api.ask_again(Scope::Cluster, Question::RuleTrial(start)).await?;
-        let waited = match refusal(&started) {
+        let waited = match start_error(&started) {
             Some(failure) => Err(failure),
             None => tokio::select! {
                 waited = wait(session, &mut api, order(What::Read), self.lasts) => waited,
@@ -69,7 +69,7 @@ impl Trial {
         for (node, result) in results(&ended).filter(|(_, result)| !result.why.is_empty()) {
             paragraph(session.err, &format!("no results from `{node}`: {}", result.why))?;
         }
-        started.complete().and(ended.complete())
+        started.ensure_complete().and(ended.ensure_complete())
     }
 }
 
@@ -78,9 +78,9 @@ fn results(gathered: &Gathered) -> impl Iterator<Item = (&String, &TrialResult)>
     all.filter_map(|(node, answer)| if let Answer::RuleTrial(result) = answer { Some((node, result)) } else { None })
 }
 
-fn refusal(started: &Gathered) -> Option<Failure> {
+fn start_error(started: &Gathered) -> Option<Failure> {
     if started.answers.is_empty() {
-        return crate::api::complete(started.silent().to_vec()).err();
+        return crate::api::ensure_complete(started.silent().to_vec()).err();
     }
     let (node, result) = results(started).find(|(_, result)| !result.why.is_empty())?;
     let is_everywhere = results(started).all(|(_, other)| other.why == result.why);
@@ -128,7 +128,7 @@ fn print(session: &mut Session<'_>, ended: &Gathered) -> Result<(), Failure> {
     let kind = |report: &Report| (report.error.is_some(), report.rows.is_empty());
     samples.sort_by_key(|(.., report)| kind(report));
     for same in samples.chunk_by(|(.., one), (.., other)| kind(one) == kind(other)) {
-        for (node, topic, sample) in same.iter().take(SHOWN) {
+        for (node, topic, sample) in same.iter().take(MAX_SAMPLES) {
             report::field(session.out, "sample", format!("{topic} on {node}").trim_start())?;
             report::print(session.out, sample)?;
             writeln!(session.out)?;

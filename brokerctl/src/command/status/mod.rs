@@ -1,8 +1,8 @@
 //! `brokerctl status`: whether this node is up, and all problems of the cluster. The exit code concerns this node
 //! alone, unless a flag asks for more.
 
-mod troubles;
-mod whole;
+mod health;
+mod problems;
 
 use std::io::Write;
 
@@ -11,9 +11,9 @@ use proto::admin::node_question::Question;
 use proto::admin::{NodeInfo, Nothing, Store};
 use serde::Serialize;
 
-pub(super) use self::troubles::{Trouble, troubles, typed};
-pub(super) use self::whole::uptime;
-use self::whole::{NodeRow, Whole};
+pub(super) use self::health::uptime;
+use self::health::{Health, NodeRow};
+pub(super) use self::problems::{Problem, problems, suggested_command};
 use crate::api::{Api, Scope};
 use crate::args::Format;
 use crate::failure::Failure;
@@ -44,9 +44,9 @@ pub(crate) struct Status {
 impl Status {
     pub(crate) async fn run(self, session: &mut Session<'_>) -> Result<(), Failure> {
         let mut api = Api::connect(&session.global).await?;
-        let info = ask(&mut api).await?;
-        let whole = Whole::gather(&mut api, &info).await;
-        let has_copy = has_copy(&mut api, &info, &whole).await;
+        let info = fetch_info(&mut api).await?;
+        let whole = Health::gather(&mut api, &info).await;
+        let has_copy = has_replica(&mut api, &info, &whole).await;
         match session.global.output {
             Format::Json => json(session.out, &Document::new(&info, &whole, has_copy))?,
             Format::Table => {
@@ -67,23 +67,23 @@ impl Status {
 }
 
 pub(super) async fn info(session: &Session<'_>) -> Result<NodeInfo, Failure> {
-    ask(&mut Api::connect(&session.global).await?).await
+    fetch_info(&mut Api::connect(&session.global).await?).await
 }
 
-async fn ask(api: &mut Api) -> Result<NodeInfo, Failure> {
-    let mut gathered = api.ask_all(Scope::Here, Question::Node(Nothing {})).await?;
+async fn fetch_info(api: &mut Api) -> Result<NodeInfo, Failure> {
+    let mut gathered = api.ask_all(Scope::Local, Question::Node(Nothing {})).await?;
     match gathered.answers.pop() {
         Some((_, Answer::Node(info))) => Ok(info),
         Some(_) => Err(Failure::unexpected()),
-        None => Err(gathered.complete().err().unwrap_or_else(Failure::unexpected)),
+        None => Err(gathered.ensure_complete().err().unwrap_or_else(Failure::unexpected)),
     }
 }
 
 /// Whether another node has a replica of this node's sessions. `None` if none is expected, or the node does not say.
-async fn has_copy(api: &mut Api, info: &NodeInfo, whole: &Whole) -> Option<bool> {
+async fn has_replica(api: &mut Api, info: &NodeInfo, whole: &Health) -> Option<bool> {
     let is_due = info.store.as_ref().is_some_and(|store| store.backend == "disk") && whole.nodes.len() > 1;
     let mut gathered = match is_due {
-        true => api.ask_again(Scope::Here, Question::Stats(Nothing {})).await.ok()?,
+        true => api.ask_again(Scope::Local, Question::Stats(Nothing {})).await.ok()?,
         false => return None,
     };
     let Some((_, Answer::Numbers(numbers))) = gathered.answers.pop() else { return None };
@@ -104,16 +104,16 @@ struct Document<'a> {
     has_copy: Option<bool>,
     /// `ok`, `warning` or `critical`: the worst of `alarms`.
     severity: &'a str,
-    alarms: &'a [Trouble],
+    alarms: &'a [Problem],
     nodes: &'a [NodeRow],
 }
 
 impl<'a> Document<'a> {
-    fn new(info: &'a NodeInfo, whole: &'a Whole, has_copy: Option<bool>) -> Self {
+    fn new(info: &'a NodeInfo, whole: &'a Health, has_copy: Option<bool>) -> Self {
         let NodeInfo { name: node, version, state: status, generation, .. } = info;
         let (generation, uptime) = (*generation, uptime(info));
-        let store = info.store.as_ref().map(StoreDocument::of);
-        let (severity, alarms, nodes) = (whole.severity(), &whole.troubles, &whole.nodes);
+        let store = info.store.as_ref().map(StoreDocument::new);
+        let (severity, alarms, nodes) = (whole.severity(), &whole.problems, &whole.nodes);
         Self { node, version, status, generation, uptime, store, has_copy, severity, alarms, nodes }
     }
 }
@@ -135,7 +135,7 @@ struct StoreDocument<'a> {
 }
 
 impl<'a> StoreDocument<'a> {
-    fn of(store: &'a Store) -> Self {
+    fn new(store: &'a Store) -> Self {
         Self {
             backend: &store.backend,
             commit: &store.commit,
@@ -212,7 +212,7 @@ pub(super) mod tests {
     }
 
     #[test]
-    fn status_says_how_the_store_is_and_marks_what_is_wrong() {
+    fn status_shows_store_state_and_problems() {
         let store = Store {
             backend: "disk".into(),
             commit: "group".into(),
@@ -251,7 +251,7 @@ Store 'disk' (commit group) is down
     #[test]
     fn status_is_one_json_object() {
         let mut out = Vec::new();
-        json(&mut out, &Document::new(&node(), &Whole::default(), None)).unwrap();
+        json(&mut out, &Document::new(&node(), &Health::default(), None)).unwrap();
         let expected = r#"{
   "node": "n1",
   "version": "0.1.0",

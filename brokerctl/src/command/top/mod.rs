@@ -1,5 +1,5 @@
-mod picture;
 mod sample;
+mod screen;
 pub(super) mod terminal;
 
 use std::io::Write;
@@ -7,8 +7,8 @@ use std::time::Duration;
 
 use tokio::time::{Instant, timeout_at};
 
-use self::picture::{By, Picture, View};
 use self::sample::Sample;
+use self::screen::{Screen, SortBy, View};
 use self::terminal::Terminal;
 use crate::api::Api;
 use crate::args::{Format, duration};
@@ -18,7 +18,7 @@ use crate::session::Session;
 use crate::table::Layout;
 
 /// Time between the two samples from which rates are computed.
-const ONCE: Duration = Duration::from_secs(1);
+const SAMPLE_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Watch nodes, message rates, alarms and the busiest clients
 ///
@@ -39,8 +39,8 @@ pub(crate) struct Top {
     #[arg(long, default_value = "2s", value_parser = duration)]
     every: Duration,
     /// Sort the clients by this column
-    #[arg(long, value_enum, default_value_t = By::Waiting)]
-    by: By,
+    #[arg(long, value_enum, default_value_t = SortBy::Waiting)]
+    by: SortBy,
 }
 
 impl Top {
@@ -49,24 +49,24 @@ impl Top {
         let before = Sample::take(&mut api).await?;
         let is_live = session.is_terminal && !self.once && session.global.output == Format::Table;
         if is_live {
-            return self.live(session, &mut api, before).await;
+            return self.run_live(session, &mut api, before).await;
         }
-        tokio::time::sleep(ONCE).await;
+        tokio::time::sleep(SAMPLE_INTERVAL).await;
         let now = Sample::take(&mut api).await?;
-        let picture = Picture::new(&before, &now, self.by);
+        let picture = Screen::new(&before, &now, self.by);
         match session.global.output {
             Format::Json => json(session.out, &picture),
             Format::Table => picture.draw(View::All, Layout { has_header: true, ..session.layout() }, session.out),
         }
     }
 
-    async fn live(mut self, session: &mut Session<'_>, api: &mut Api, mut before: Sample) -> Result<(), Failure> {
+    async fn run_live(mut self, session: &mut Session<'_>, api: &mut Api, mut before: Sample) -> Result<(), Failure> {
         let layout = Layout { has_header: true, ..session.layout() };
-        let mut terminal = Terminal::take(session.out)?;
+        let mut terminal = Terminal::enter(session.out)?;
         let (mut view, mut now) = (View::All, before.clone());
-        let mut next = Instant::now() + ONCE;
+        let mut next = Instant::now() + SAMPLE_INTERVAL;
         loop {
-            let picture = Picture::new(&before, &now, self.by);
+            let picture = Screen::new(&before, &now, self.by);
             let mut drawn = Vec::new();
             picture.draw(view, layout, &mut drawn)?;
             writeln!(drawn, "\nsort: (w)aiting (d)ropped (i)n (o)ut   more: 1-9   back: space   (q)uit")?;
@@ -79,10 +79,10 @@ impl Top {
                         _ => View::All,
                     };
                     self.by = match key {
-                        b'w' => By::Waiting,
-                        b'd' => By::Dropped,
-                        b'i' => By::In,
-                        b'o' => By::Out,
+                        b'w' => SortBy::Waiting,
+                        b'd' => SortBy::Dropped,
+                        b'i' => SortBy::In,
+                        b'o' => SortBy::Out,
                         _ => self.by,
                     };
                 }

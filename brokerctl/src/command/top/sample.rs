@@ -11,12 +11,12 @@ use crate::api::{Api, Scope};
 use crate::failure::Failure;
 
 /// Clients that each node reports for each criterion.
-const CLIENTS: u32 = 10;
+const TOP_CLIENTS: u32 = 10;
 
 #[derive(Clone, Debug)]
 pub(super) struct Sample {
     pub(super) at: Instant,
-    pub(super) sights: BTreeMap<String, Sight>,
+    pub(super) reports: BTreeMap<String, Sight>,
     /// Counters by node and name.
     pub(super) counters: BTreeMap<String, BTreeMap<String, u64>>,
     /// By node and client id.
@@ -29,7 +29,7 @@ impl Sample {
         let at = Instant::now();
         let counters = api.ask_again(Scope::Cluster, Question::Metrics(Nothing {})).await?.answers;
         // Older nodes do not know this question. Their clients are missing.
-        let clients = api.ask_again(Scope::Cluster, Question::TopClients(CLIENTS)).await?.answers;
+        let clients = api.ask_again(Scope::Cluster, Question::TopClients(TOP_CLIENTS)).await?.answers;
         let sight = |(node, answer)| if let Answer::Sight(sight) = answer { Some((node, sight)) } else { None };
         let numbers = |(node, answer)| match answer {
             Answer::Numbers(all) => Some((node, all.numbers.into_iter().map(|it| (it.name, it.value)).collect())),
@@ -42,7 +42,7 @@ impl Sample {
         }
         Ok(Self {
             at,
-            sights: sights.into_iter().filter_map(sight).collect(),
+            reports: sights.into_iter().filter_map(sight).collect(),
             counters: counters.into_iter().filter_map(numbers).collect(),
             clients: named,
         })

@@ -19,12 +19,12 @@ const CLEAR_REST: &[u8] = b"\x1b[J";
 pub(crate) struct Terminal<'a> {
     out: &'a mut dyn Write,
     keyboard: File,
-    before: Termios,
+    saved_modes: Termios,
     keys: mpsc::Receiver<u8>,
 }
 
 impl<'a> Terminal<'a> {
-    pub(crate) fn take(out: &'a mut dyn Write) -> Result<Self, Failure> {
+    pub(crate) fn enter(out: &'a mut dyn Write) -> Result<Self, Failure> {
         let keyboard = File::options().read(true).write(true).open("/dev/tty")?;
         let before = tcgetattr(&keyboard).map_err(std::io::Error::from)?;
         let mut modes = before.clone();
@@ -38,7 +38,7 @@ impl<'a> Terminal<'a> {
             let mut key = [0];
             while reader.read(&mut key).is_ok_and(|read| read == 1) && keys_tx.blocking_send(key[0]).is_ok() {}
         });
-        let terminal = Self { out, keyboard, before, keys };
+        let terminal = Self { out, keyboard, saved_modes: before, keys };
         terminal.out.write_all(ENTER)?;
         Ok(terminal)
     }
@@ -64,6 +64,6 @@ impl<'a> Terminal<'a> {
 impl Drop for Terminal<'_> {
     fn drop(&mut self) {
         let _ = self.out.write_all(LEAVE).and_then(|()| self.out.flush());
-        let _ = tcsetattr(&self.keyboard, OptionalActions::Flush, &self.before);
+        let _ = tcsetattr(&self.keyboard, OptionalActions::Flush, &self.saved_modes);
     }
 }

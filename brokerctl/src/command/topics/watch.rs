@@ -10,7 +10,7 @@ use proto::admin::{Silent, TopicSample, TopicSamples, WatchQuestion};
 use serde_json::{Value, json};
 use tokio::time::{Instant, sleep_until, timeout_at};
 
-use crate::api::{Api, Scope, complete};
+use crate::api::{Api, Scope, ensure_complete};
 use crate::args::{Format, duration};
 use crate::command::top::terminal::Terminal;
 use crate::failure::Failure;
@@ -29,14 +29,14 @@ const MAX_TOPICS: usize = 10_000;
 #[derive(Debug, clap::Args)]
 pub(crate) struct Watch {
     /// Topic filter
-    #[arg(default_value = "#", value_parser = topic_filter)]
+    #[arg(default_value = "#", value_parser = parse_filter)]
     filter: String,
     /// Watch for this long, then print the result [default without a terminal: 5s]
     #[arg(long = "for", value_name = "TIME", value_parser = duration)]
     lasts: Option<Duration>,
 }
 
-fn topic_filter(text: &str) -> Result<String, &'static str> {
+fn parse_filter(text: &str) -> Result<String, &'static str> {
     if text.starts_with("$share/") {
         return Err("no topic begins with $share/: leave out $share/GROUP/");
     }
@@ -45,12 +45,12 @@ fn topic_filter(text: &str) -> Result<String, &'static str> {
 
 /// The sum of all reads.
 #[derive(Default)]
-struct Seen {
+struct Totals {
     topics: BTreeMap<String, TopicSample>,
     omitted: u64,
     is_estimate: bool,
     /// The nodes that missed a read.
-    silent: Vec<Silent>,
+    unresponsive: Vec<Silent>,
 }
 
 impl Watch {
@@ -58,10 +58,10 @@ impl Watch {
         let mut api = Api::connect(&session.global).await?;
         api.lower_timeout(READ_TIMEOUT);
         let watch = std::hash::BuildHasher::hash_one(&std::hash::RandomState::new(), std::process::id());
-        let (question, mut seen) = (WatchQuestion { watch, filter: self.filter, is_end: false }, Seen::default());
+        let (question, mut seen) = (WatchQuestion { watch, filter: self.filter, is_end: false }, Totals::default());
         seen.read(&mut api, &question).await?;
         if session.is_terminal && self.lasts.is_none() && session.global.output == Format::Table {
-            seen.live(session, &mut api, &question).await?;
+            seen.run_live(session, &mut api, &question).await?;
         } else {
             let (start, lasts) = (Instant::now(), self.lasts.unwrap_or(DEFAULT_TIME));
             while start.elapsed() < lasts {
@@ -74,20 +74,20 @@ impl Watch {
         }
         // Otherwise the nodes end the watch a few seconds later.
         let _ = api.ask_again(Scope::Cluster, Question::WatchTopics(WatchQuestion { is_end: true, ..question })).await;
-        complete(seen.silent)
+        ensure_complete(seen.unresponsive)
     }
 }
 
-impl Seen {
+impl Totals {
     /// Afterwards, the rates are those since the previous read.
     async fn read(&mut self, api: &mut Api, question: &WatchQuestion) -> Result<(), Failure> {
         let gathered = api.ask_again(Scope::Cluster, Question::WatchTopics(question.clone())).await?;
         if gathered.answers.is_empty() {
-            return gathered.agreed();
+            return gathered.ensure_accepted();
         }
         for silent in gathered.silent() {
-            self.silent.retain(|known| known.node != silent.node);
-            self.silent.push(silent.clone());
+            self.unresponsive.retain(|known| known.node != silent.node);
+            self.unresponsive.push(silent.clone());
         }
         let of_node = |(_, answer)| if let Answer::TopicSamples(samples) = answer { Some(samples) } else { None };
         self.add(gathered.answers.into_iter().filter_map(of_node).sum());
@@ -106,27 +106,27 @@ impl Seen {
         }
     }
 
-    async fn live(
+    async fn run_live(
         &mut self,
         session: &mut Session<'_>,
         api: &mut Api,
         question: &WatchQuestion,
     ) -> Result<(), Failure> {
         let layout = Layout { has_header: true, ..session.layout() };
-        let mut terminal = Terminal::take(session.out)?;
+        let mut terminal = Terminal::enter(session.out)?;
         let (mut by_rate, mut next) = (false, Instant::now() + READ_INTERVAL);
         loop {
             let (mut drawn, filter) = (Vec::new(), printable(&question.filter));
             writeln!(drawn, "{filter}   topics: {}   sort: (t)opic (r)ate   (q)uit", self.topics.len())?;
-            self.remarks(&mut drawn)?;
-            self.silent
+            self.print_notes(&mut drawn)?;
+            self.unresponsive
                 .iter()
                 .try_for_each(|silent| writeln!(drawn, "{} has missed a read.", printable(&silent.node)))?;
             let mut rows: Vec<&TopicSample> = self.topics.values().collect();
             if by_rate {
                 rows.sort_by(|a, b| b.rate.total_cmp(&a.rate));
             }
-            table(rows.into_iter().take(crate::terminal::size().1), layout, &mut drawn)?;
+            print_table(rows.into_iter().take(crate::terminal::size().1), layout, &mut drawn)?;
             terminal.show(&drawn)?;
             match timeout_at(next, terminal.key()).await {
                 Ok(None | Some(b'q' | 0x03 | 0x04)) => return Ok(()),
@@ -139,7 +139,7 @@ impl Seen {
         }
     }
 
-    fn remarks(&self, out: &mut dyn Write) -> Result<(), Failure> {
+    fn print_notes(&self, out: &mut dyn Write) -> Result<(), Failure> {
         if self.is_estimate {
             writeln!(out, "The numbers are estimates, and rare topics may be missing: narrow the filter.")?;
         }
@@ -151,21 +151,21 @@ impl Seen {
 
     fn print(&self, session: &mut Session<'_>) -> Result<(), Failure> {
         if session.global.output == Format::Json {
-            let topics = Vec::from_iter(self.topics.values().map(object));
+            let topics = Vec::from_iter(self.topics.values().map(to_json));
             return json(
                 session.out,
                 &json!({ "topics": topics, "omitted": self.omitted, "estimated": self.is_estimate }),
             );
         }
-        table(self.topics.values(), session.layout(), session.out)?;
+        print_table(self.topics.values(), session.layout(), session.out)?;
         if self.topics.is_empty() {
             writeln!(session.err, "Nothing was published. `brokerctl retainer topics` lists retained messages.")?;
         }
-        self.remarks(session.err)
+        self.print_notes(session.err)
     }
 }
 
-fn object(sample: &TopicSample) -> Value {
+fn to_json(sample: &TopicSample) -> Value {
     let last = sample.last.clone().unwrap_or_default();
     let (name, payload) = payload::field(&last.payload, last.size > last.payload.len() as u64);
     json!({
@@ -181,7 +181,11 @@ fn object(sample: &TopicSample) -> Value {
     })
 }
 
-fn table<'a>(rows: impl Iterator<Item = &'a TopicSample>, layout: Layout, out: &mut dyn Write) -> Result<(), Failure> {
+fn print_table<'a>(
+    rows: impl Iterator<Item = &'a TopicSample>,
+    layout: Layout,
+    out: &mut dyn Write,
+) -> Result<(), Failure> {
     let mut table = table::Writer::new(out, &["TOPIC", "PER_SECOND", "MESSAGES", "LAST_VALUE"], layout);
     for (row, last) in rows.filter_map(|row| Some((row, row.last.as_ref()?))) {
         let value = payload::line(&last.payload, last.size > last.payload.len() as u64);

@@ -22,21 +22,21 @@ use crate::session::Session;
 use crate::text::printable;
 use crate::time::millis;
 
-const PAUSE: Duration = Duration::from_millis(200);
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
 /// A node ends the trace if nobody reads it for this long.
-const UNREAD: Duration = Duration::from_secs(30);
+const IDLE_TIMEOUT: Duration = Duration::from_secs(30);
 
 pub(super) struct Reader<'a, 's> {
     session: &'a mut Session<'s>,
     file: Option<File>,
     /// By node: the last line read.
-    after: HashMap<String, u64>,
+    cursors: HashMap<String, u64>,
     /// Lines that wait for older ones of other nodes.
-    held: Vec<(String, TraceLine)>,
-    read: u64,
+    pending: Vec<(String, TraceLine)>,
+    printed: u64,
     lost: u64,
     /// Members already reported as unresponsive.
-    silent: Vec<String>,
+    unresponsive: Vec<String>,
 }
 
 struct Round {
@@ -49,20 +49,28 @@ struct Round {
 }
 
 impl<'a, 's> Reader<'a, 's> {
-    pub(super) fn to(session: &'a mut Session<'s>, file: Option<&Path>) -> Result<Self, Failure> {
+    pub(super) fn new(session: &'a mut Session<'s>, file: Option<&Path>) -> Result<Self, Failure> {
         let open = |path: &Path| {
             let opened = File::options().create(true).append(true).mode(0o600).open(path);
             opened.map_err(|error| Failure::Failed(format!("cannot write to `{}`: {error}", path.display())))
         };
         let file = file.map(open).transpose()?;
-        Ok(Self { session, file, after: HashMap::new(), held: Vec::new(), read: 0, lost: 0, silent: Vec::new() })
+        Ok(Self {
+            session,
+            file,
+            cursors: HashMap::new(),
+            pending: Vec::new(),
+            printed: 0,
+            lost: 0,
+            unresponsive: Vec::new(),
+        })
     }
 
     pub(super) async fn show(&mut self, api: &mut Api, name: String) -> Result<(), Failure> {
         let order = TraceOrder { what: What::Read.into(), name: name.clone(), ..TraceOrder::default() };
         let (mut lines, mut is_known) = (Vec::new(), false);
         loop {
-            let round = self.round(api, &order).await?;
+            let round = self.poll(api, &order).await?;
             is_known |= !round.nodes.is_empty();
             lines.extend(round.lines);
             if !round.has_more {
@@ -81,9 +89,9 @@ impl<'a, 's> Reader<'a, 's> {
     pub(super) async fn follow(&mut self, api: &mut Api, order: TraceOrder, lasts: Duration) -> Result<(), Failure> {
         // Each reader has its own name, so that two readers of one client do not take each other's lines.
         let name = format!("{}#{}", order.name, std::process::id());
-        let order = TraceOrder { name, unread_ms: millis(UNREAD), ..order };
+        let order = TraceOrder { name, unread_ms: millis(IDLE_TIMEOUT), ..order };
         let followed = tokio::select! {
-            followed = self.rounds(api, &order, lasts) => followed,
+            followed = self.poll_until_done(api, &order, lasts) => followed,
             _ = tokio::signal::ctrl_c() => Ok(()),
         };
         let forget = TraceOrder { what: What::Forget.into(), name: order.name, ..TraceOrder::default() };
@@ -93,52 +101,52 @@ impl<'a, 's> Reader<'a, 's> {
         self.print_end("ended after")
     }
 
-    async fn rounds(&mut self, api: &mut Api, order: &TraceOrder, lasts: Duration) -> Result<(), Failure> {
+    async fn poll_until_done(&mut self, api: &mut Api, order: &TraceOrder, lasts: Duration) -> Result<(), Failure> {
         let ends = Instant::now() + lasts;
         let mut is_first = true;
         loop {
             let left = ends.saturating_duration_since(Instant::now());
-            let round = self.round(api, &TraceOrder { for_ms: millis(left), ..order.clone() }).await?;
+            let round = self.poll(api, &TraceOrder { for_ms: millis(left), ..order.clone() }).await?;
             if is_first {
                 self.print_begin(api, order, &round.nodes, lasts).await?;
                 is_first = false;
             }
-            self.held.extend(round.lines);
+            self.pending.extend(round.lines);
             self.print_until(round.until, order.lines)?;
-            if self.read + self.held.len() as u64 >= order.lines
+            if self.printed + self.pending.len() as u64 >= order.lines
                 || left.is_zero()
                 || !round.is_running && !round.has_more
             {
                 return Ok(());
             }
             if !round.has_more {
-                tokio::time::sleep(PAUSE.min(left)).await;
+                tokio::time::sleep(POLL_INTERVAL.min(left)).await;
             }
         }
     }
 
     /// Prints lines older than `until` by time, but no more than `most` lines in all.
     fn print_until(&mut self, until: u64, most: u64) -> Result<(), Failure> {
-        self.held.sort_by_key(|(_, line)| line.at);
-        let mut due = std::mem::take(&mut self.held);
-        self.held = due.split_off(due.partition_point(|(_, line)| line.at < until));
-        due.truncate(usize::try_from(most - self.read).unwrap_or(usize::MAX));
+        self.pending.sort_by_key(|(_, line)| line.at);
+        let mut due = std::mem::take(&mut self.pending);
+        self.pending = due.split_off(due.partition_point(|(_, line)| line.at < until));
+        due.truncate(usize::try_from(most - self.printed).unwrap_or(usize::MAX));
         self.print(&due)
     }
 
-    async fn round(&mut self, api: &mut Api, order: &TraceOrder) -> Result<Round, Failure> {
-        let order = TraceOrder { after: self.after.clone(), ..order.clone() };
+    async fn poll(&mut self, api: &mut Api, order: &TraceOrder) -> Result<Round, Failure> {
+        let order = TraceOrder { after: self.cursors.clone(), ..order.clone() };
         let mut gathered = api.ask_again(Scope::Cluster, Question::Trace(order)).await?;
         let (nodes, lines) = (Vec::new(), Vec::new());
         let mut round = Round { nodes, lines, until: u64::MAX, is_running: false, has_more: false };
         let answers = std::mem::take(&mut gathered.answers);
         if answers.is_empty() {
-            gathered.agreed()?;
+            gathered.ensure_accepted()?;
             return Ok(round);
         }
-        self.print_silent(gathered.silent())?;
-        if self.after.is_empty() {
-            gathered.print_absent(self.session.err)?;
+        self.print_unresponsive(gathered.silent())?;
+        if self.cursors.is_empty() {
+            gathered.print_down_nodes(self.session.err)?;
         }
         for (node, answer) in answers {
             let Answer::Traces(traces) = answer else { return Err(Failure::unexpected()) };
@@ -146,7 +154,7 @@ impl<'a, 's> Reader<'a, 's> {
             round.is_running |= trace.is_running;
             round.has_more |= traces.has_more;
             round.until = round.until.min(traces.until);
-            self.after.insert(node.clone(), traces.last);
+            self.cursors.insert(node.clone(), traces.last);
             if traces.lost > 0 {
                 self.lost += traces.lost;
                 writeln!(self.session.err, "{}: {} lines were lost here", printable(&node), traces.lost)?;
@@ -168,7 +176,7 @@ impl<'a, 's> Reader<'a, 's> {
                 Format::Table => writeln!(out, "{}", line::text(node, line))?,
             }
         }
-        self.read += lines.len() as u64;
+        self.printed += lines.len() as u64;
         Ok(out.flush()?)
     }
 
@@ -186,7 +194,7 @@ impl<'a, 's> Reader<'a, 's> {
             self.session.err,
             "tracing {kind} {value} on {} for {}: Ctrl-C ends it",
             printable(&nodes),
-            words(lasts)
+            format_duration(lasts)
         )?;
         if kind != "client" {
             return Ok(());
@@ -207,22 +215,22 @@ impl<'a, 's> Reader<'a, 's> {
         Ok(writeln!(self.session.err, "{told}")?)
     }
 
-    fn print_silent(&mut self, silent: &[Silent]) -> Result<(), Failure> {
-        for one in silent.iter().filter(|one| !self.silent.contains(&one.node)) {
+    fn print_unresponsive(&mut self, silent: &[Silent]) -> Result<(), Failure> {
+        for one in silent.iter().filter(|one| !self.unresponsive.contains(&one.node)) {
             writeln!(self.session.err, "no trace on {}: {}", printable(&one.node), printable(&one.reason))?;
         }
-        self.silent = silent.iter().map(|one| one.node.clone()).collect();
+        self.unresponsive = silent.iter().map(|one| one.node.clone()).collect();
         Ok(())
     }
 
     fn print_end(&mut self, how: &str) -> Result<(), Failure> {
         let lost = if self.lost == 0 { String::new() } else { format!(", {} lost", self.lost) };
-        Ok(writeln!(self.session.err, "the trace {how} {} lines{lost}", self.read)?)
+        Ok(writeln!(self.session.err, "the trace {how} {} lines{lost}", self.printed)?)
     }
 }
 
 /// In the format of `--for`.
-fn words(time: Duration) -> String {
+fn format_duration(time: Duration) -> String {
     match time.as_secs() {
         0 => format!("{time:?}"),
         seconds if seconds % 3600 == 0 => format!("{}h", seconds / 3600),

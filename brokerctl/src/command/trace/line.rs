@@ -17,7 +17,7 @@ pub(super) fn text(node: &str, line: &TraceLine) -> String {
             _ => None,
         })
     };
-    let (client, packet) = (find("client").map_or_else(|| "-".into(), word), find("packet"));
+    let (client, packet) = (find("client").map_or_else(|| "-".into(), quote_if_needed), find("packet"));
     let mut text = format!("{} {} {client} {}", rfc3339(line.at), printable(node), printable(&line.event));
     if let Some(packet) = packet {
         let _ = write!(text, " {}", printable(packet));
@@ -25,7 +25,7 @@ pub(super) fn text(node: &str, line: &TraceLine) -> String {
     for field in line.fields.iter().filter(|field| !matches!(field.name.as_str(), "client" | "packet")) {
         let name = printable(&field.name);
         let _ = match &field.value {
-            Some(Value::Text(value)) => write!(text, " {name}={}", word(value)),
+            Some(Value::Text(value)) => write!(text, " {name}={}", quote_if_needed(value)),
             Some(Value::Number(value)) => write!(text, " {name}={value}"),
             Some(Value::Flag(true)) => write!(text, " {name}"),
             Some(Value::Flag(false)) | None => Ok(()),
@@ -34,7 +34,7 @@ pub(super) fn text(node: &str, line: &TraceLine) -> String {
     text
 }
 
-fn word(value: &str) -> String {
+fn quote_if_needed(value: &str) -> String {
     let is_word = !value.is_empty() && !value.contains(|c: char| c.is_whitespace() || c == '"' || c == '=');
     if is_word { printable(value).into_owned() } else { format!("\"{}\"", printable(&value.replace('"', "\\\""))) }
 }
@@ -63,7 +63,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_line_is_one_line_whatever_a_client_is_called() {
+    fn control_characters_are_escaped() {
         let field = |name: &str, value| TraceField { name: name.into(), value: Some(value) };
         let line = TraceLine {
             at: 0,

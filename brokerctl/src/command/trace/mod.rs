@@ -3,8 +3,8 @@
 
 mod follow;
 mod line;
-mod names;
-mod order;
+mod list;
+mod request;
 mod start;
 
 use std::path::PathBuf;
@@ -19,7 +19,7 @@ use crate::failure::Failure;
 use crate::session::Session;
 use crate::text::printable;
 use follow::Reader;
-use order::{Answered, Bounds, ask, kind};
+use request::{Limits, TraceRows, ask, canonical_kind};
 use start::Start;
 
 /// Follow the packets of a client, user, topic or address
@@ -80,22 +80,22 @@ pub(crate) enum Trace {
         /// Name of the trace, as in `trace list`
         name: String,
         #[command(flatten)]
-        to: To,
+        to: Destination,
     },
     /// Stop a trace; its output is kept for an hour
     #[command(after_help = "Examples:
   brokerctl trace stop client:pump-7
   brokerctl trace stop client pump-7")]
-    Stop(Which),
+    Stop(TraceName),
     /// Stop a trace and delete its output
     #[command(after_help = "Example:
   brokerctl trace delete client:pump-7")]
-    Delete(Which),
+    Delete(TraceName),
 }
 
 /// One trace in the background.
 #[derive(Debug, Args)]
-pub(crate) struct Which {
+pub(crate) struct TraceName {
     /// Name of the trace, as shown by `trace list`, or its kind: client, user, topic or address
     name: String,
     /// Client id, user name, topic filter or address, if the first argument is a kind
@@ -104,7 +104,7 @@ pub(crate) struct Which {
 
 /// The destination of the lines.
 #[derive(Debug, Args)]
-pub(crate) struct To {
+pub(crate) struct Destination {
     /// Append the lines to this file instead of printing them
     #[arg(long = "to", value_name = "FILE")]
     file: Option<PathBuf>,
@@ -116,9 +116,9 @@ pub(crate) struct Live {
     /// Client id, user name, topic filter or address
     value: String,
     #[command(flatten)]
-    bounds: Bounds,
+    bounds: Limits,
     #[command(flatten)]
-    to: To,
+    to: Destination,
 }
 
 impl Trace {
@@ -133,38 +133,38 @@ impl Trace {
             Self::List => {
                 let order = TraceOrder { what: What::List.into(), ..TraceOrder::default() };
                 let (rows, gathered) = ask(&mut api, order).await?;
-                names::print(session, rows)?;
-                gathered.agreed()
+                list::print(session, rows)?;
+                gathered.ensure_accepted()
             }
             Self::Show { name, to } => {
-                let mut reader = Reader::to(session, to.file.as_deref())?;
+                let mut reader = Reader::new(session, to.file.as_deref())?;
                 reader.show(&mut api, name).await
             }
             Self::Stop(which) => {
                 let (rows, gathered) = which.end(What::Stop, &mut api).await?;
-                names::print(session, rows)?;
-                gathered.agreed()
+                list::print(session, rows)?;
+                gathered.ensure_accepted()
             }
             Self::Delete(which) => {
                 let (rows, gathered) = which.end(What::Forget, &mut api).await?;
                 match session.global.output {
-                    Format::Json => names::print(session, rows)?,
+                    Format::Json => list::print(session, rows)?,
                     Format::Table => {
                         for name in rows.keys() {
                             writeln!(session.out, "deleted {}", printable(name))?;
                         }
                     }
                 }
-                gathered.agreed()
+                gathered.ensure_accepted()
             }
         }
     }
 }
 
-impl Which {
-    async fn end(self, what: What, api: &mut Api) -> Result<Answered, Failure> {
+impl TraceName {
+    async fn end(self, what: What, api: &mut Api) -> Result<TraceRows, Failure> {
         let name = match self.value {
-            Some(value) => format!("{}:{value}", kind(&self.name)),
+            Some(value) => format!("{}:{value}", canonical_kind(&self.name)),
             None => self.name,
         };
         let order = TraceOrder { what: what.into(), name: name.clone(), ..TraceOrder::default() };
@@ -179,6 +179,6 @@ impl Which {
 impl Live {
     async fn run(self, kind: &str, session: &mut Session<'_>, api: &mut Api) -> Result<(), Failure> {
         let order = self.bounds.order(What::Read, kind, &self.value);
-        Reader::to(session, self.to.file.as_deref())?.follow(api, order, self.bounds.lasts).await
+        Reader::new(session, self.to.file.as_deref())?.follow(api, order, self.bounds.lasts).await
     }
 }

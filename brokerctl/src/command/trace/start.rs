@@ -3,8 +3,8 @@
 use clap::Args;
 use proto::admin::trace_order::What;
 
-use super::names;
-use super::order::{Bounds, ask, kind};
+use super::list;
+use super::request::{Limits, ask, canonical_kind};
 use crate::api::Api;
 use crate::args::duration;
 use crate::failure::Failure;
@@ -29,27 +29,27 @@ pub(crate) struct Start {
     #[arg(long, value_name = "NAME")]
     name: Option<String>,
     #[command(flatten)]
-    bounds: Bounds,
+    bounds: Limits,
 }
 
 impl Start {
     pub(super) async fn run(self, session: &mut Session<'_>, api: &mut Api) -> Result<(), Failure> {
-        let Self { kind: of, value, name, bounds, .. } = self.in_our_order()?;
-        let mut order = bounds.order(What::Start, kind(&of), &value);
+        let Self { kind: of, value, name, bounds, .. } = self.normalized()?;
+        let mut order = bounds.order(What::Start, canonical_kind(&of), &value);
         order.name = name.unwrap_or(order.name);
         let name = order.name.clone();
         let (rows, gathered) = ask(api, order).await?;
         if !rows.is_empty() {
-            names::print(session, rows)?;
-            writeln!(session.err, "read it with: brokerctl trace show {}", names::quoted(&name))?;
+            list::print(session, rows)?;
+            writeln!(session.err, "read it with: brokerctl trace show {}", list::shell_quote(&name))?;
         }
-        gathered.print_absent(session.err)?;
-        gathered.agreed()
+        gathered.print_down_nodes(session.err)?;
+        gathered.ensure_accepted()
     }
 
     /// Translates `traces start NAME KIND VALUE [SECONDS] [text|json]`.
-    fn in_our_order(mut self) -> Result<Self, Failure> {
-        let is_kind = |word: &str| KINDS.contains(&kind(word));
+    fn normalized(mut self) -> Result<Self, Failure> {
+        let is_kind = |word: &str| KINDS.contains(&canonical_kind(word));
         if self.kind == RULE || self.value == RULE && !is_kind(&self.kind) {
             let why = "a trace cannot select a rule: use client, user, topic or address, which show their rules";
             return Err(Failure::Usage(why.into()));
@@ -61,7 +61,7 @@ impl Start {
             return Err(Failure::Usage(format!("`{}` is not a kind of trace: {kinds}", self.value)));
         }
         if is_kind(&self.kind) {
-            let name = names::quoted(&format!("{}:{}", kind(&self.kind), self.value));
+            let name = list::shell_quote(&format!("{}:{}", canonical_kind(&self.kind), self.value));
             return Err(Failure::Usage(format!(
                 "the nodes keep the lines, but write no files: leave out `{first}`, then run `brokerctl trace show \
                  {name} --to {first}`"
@@ -93,13 +93,13 @@ mod tests {
 
     fn start(line: &str) -> Result<Start, Failure> {
         match Args::try_parse_from(line.split(' ')).unwrap().command {
-            Command::Trace(super::super::Trace::Start(start)) => start.in_our_order(),
+            Command::Trace(super::super::Trace::Start(start)) => start.normalized(),
             other => panic!("{other:?}"),
         }
     }
 
     #[test]
-    fn both_orders_mean_the_same() {
+    fn emqx_argument_order_is_accepted() {
         for line in [
             "brokerctl trace start client p7 --name slow --for 90s",
             "brokerctl traces start slow client p7 90",
@@ -112,7 +112,7 @@ mod tests {
     }
 
     #[test]
-    fn words_without_a_meaning_are_refused() {
+    fn unsupported_arguments_are_refused() {
         for (line, why) in [
             ("brokerctl trace start client p7 p7.log", "leave out `p7.log`"),
             ("brokerctl traces start slow pump p7", "`pump` is not a kind"),

@@ -3,9 +3,9 @@ use std::path::PathBuf;
 use proto::admin::identity_order::What;
 use proto::admin::{IdentityAbout, IdentityOrder};
 
-use super::changes::{self, Whose, new_order};
-use super::many;
-use super::proof::Proof;
+use super::add_bulk;
+use super::changes::{self, TenantArg, new_order};
+use super::credential::CredentialArgs;
 use crate::failure::Failure;
 use crate::session::Session;
 
@@ -23,7 +23,7 @@ pub(crate) struct Add {
     )]
     names: Option<PathBuf>,
     #[command(flatten)]
-    proof: Proof,
+    proof: CredentialArgs,
     /// Group to add the user to; may be repeated
     #[arg(long = "group", value_name = "GROUP")]
     groups: Vec<String>,
@@ -34,7 +34,7 @@ pub(crate) struct Add {
     #[arg(long, default_value = "", hide_default_value = true)]
     label: String,
     #[command(flatten)]
-    whose: Whose,
+    whose: TenantArg,
 }
 
 impl Add {
@@ -49,10 +49,10 @@ impl Add {
         let name = name.unwrap_or_default();
         let order = IdentityOrder { about: Some(about), tenant: whose.tenant, ..new_order(What::Add, name.clone()) };
         match names {
-            Some(file) => many::add(session, &file, order).await,
+            Some(file) => add_bulk::add(session, &file, order).await,
             None => {
-                let order = proof.fill(&name, order, session).await?;
-                changes::order(session, order).await
+                let order = proof.add_to(&name, order, session).await?;
+                changes::apply(session, order).await
             }
         }
     }

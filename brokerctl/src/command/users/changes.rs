@@ -7,7 +7,7 @@ use proto::admin::node_question::Question;
 use proto::admin::{IdentitiesChanged, IdentityAbout, IdentityOrder, Silent};
 use serde::Serialize;
 
-use super::{edited, list};
+use super::{describe, list};
 use crate::api::Api;
 use crate::args::Format;
 use crate::command::names::{require_groups, require_tenant, require_token_user};
@@ -18,7 +18,7 @@ use crate::text::printable;
 
 /// The tenant of a name: see `listeners.KIND.NAME.tenant`.
 #[derive(Clone, Debug, Default, clap::Args)]
-pub(crate) struct Whose {
+pub(crate) struct TenantArg {
     /// Tenant that the name belongs to
     #[arg(long, default_value = "", hide_default_value = true)]
     pub(crate) tenant: String,
@@ -50,28 +50,28 @@ pub(super) fn new_order(what: What, name: String) -> IdentityOrder {
 pub(super) async fn edit(
     session: &mut Session<'_>,
     name: String,
-    whose: Whose,
+    whose: TenantArg,
     change: impl FnOnce(IdentityAbout) -> IdentityAbout,
 ) -> Result<(), Failure> {
     let mut api = Api::connect(&session.global).await?;
-    let one = list::one(&mut api, &name, &whose.tenant).await?;
+    let one = list::find_user(&mut api, &name, &whose.tenant).await?;
     let before = one.about.unwrap_or_default();
     let about = change(before.clone());
     require_groups(&mut api, &whose.tenant, &about.groups).await?;
-    let done = format!("user {name}: {}", edited::differences(&before, &about));
+    let done = format!("user {name}: {}", describe::differences(&before, &about));
     let edit =
         IdentityOrder { about: Some(about), seen: one.edited, tenant: whose.tenant, ..new_order(What::Edit, name) };
-    tell(session, &ask(&mut api, edit).await?, &done)
+    print_result(session, &send(&mut api, edit).await?, &done)
 }
 
-pub(super) async fn ask(api: &mut Api, order: IdentityOrder) -> Result<IdentitiesChanged, Failure> {
-    match api.ask_here(Question::Identity(order)).await? {
+pub(super) async fn send(api: &mut Api, order: IdentityOrder) -> Result<IdentitiesChanged, Failure> {
+    match api.ask_local(Question::Identity(order)).await? {
         Answer::IdentitiesChanged(changed) => Ok(changed),
         _ => Err(Failure::unexpected()),
     }
 }
 
-pub(crate) async fn order(session: &mut Session<'_>, order: IdentityOrder) -> Result<(), Failure> {
+pub(crate) async fn apply(session: &mut Session<'_>, order: IdentityOrder) -> Result<(), Failure> {
     let mut api = Api::connect(&session.global).await?;
     require_groups(&mut api, &order.tenant, order.about.as_ref().map_or(&[], |about| &about.groups)).await?;
     if order.what() == What::RevokeTokens {
@@ -80,12 +80,12 @@ pub(crate) async fn order(session: &mut Session<'_>, order: IdentityOrder) -> Re
             require_token_user(&mut api, &order.tenant, name).await?;
         }
     }
-    let done = done(&order);
-    tell(session, &ask(&mut api, order).await?, &done)
+    let done = success_message(&order);
+    print_result(session, &send(&mut api, order).await?, &done)
 }
 
 /// Prints the result of a change of one name on each node. `done` describes the success.
-pub(crate) fn tell(session: &mut Session<'_>, changed: &IdentitiesChanged, done: &str) -> Result<(), Failure> {
+pub(crate) fn print_result(session: &mut Session<'_>, changed: &IdentitiesChanged, done: &str) -> Result<(), Failure> {
     let row = changed.rows.first().ok_or_else(Failure::unexpected)?;
     if !row.why.is_empty() {
         let why = format!("`{}`: {}", row.name, row.why);
@@ -101,7 +101,7 @@ pub(crate) fn tell(session: &mut Session<'_>, changed: &IdentitiesChanged, done:
         let nodes = changed.nodes.iter().zip(&errors).map(node).collect();
         let document = Document { name: &row.name, credential: &row.credential, secret: &row.secret, nodes };
         json(session.out, &document)?;
-        return complete(changed);
+        return ensure_complete(changed);
     }
     if !row.secret.is_empty() {
         writeln!(session.err, "the secret of {}, which is not stored or shown again:", printable(&row.name))?;
@@ -119,11 +119,11 @@ pub(crate) fn tell(session: &mut Session<'_>, changed: &IdentitiesChanged, done:
     if !row.note.is_empty() {
         writeln!(session.err, "{}", printable(&row.note))?;
     }
-    complete(changed)
+    ensure_complete(changed)
 }
 
 /// Fails unless every running node has the change.
-pub(super) fn complete(changed: &IdentitiesChanged) -> Result<(), Failure> {
+pub(super) fn ensure_complete(changed: &IdentitiesChanged) -> Result<(), Failure> {
     let failed = changed.nodes.iter().filter(|node| !node.error.is_empty());
     let silent = |node: &proto::admin::Told| Silent {
         node: node.node.clone(),
@@ -134,7 +134,7 @@ pub(super) fn complete(changed: &IdentitiesChanged) -> Result<(), Failure> {
     if failed.is_empty() { Ok(()) } else { Err(Failure::Partial(failed)) }
 }
 
-fn done(order: &IdentityOrder) -> String {
+fn success_message(order: &IdentityOrder) -> String {
     let word = match order.what() {
         What::Add => "added",
         What::Rotate => "rotated",
@@ -143,7 +143,7 @@ fn done(order: &IdentityOrder) -> String {
         What::Disable => "disabled",
         What::Enable => "enabled",
         What::Delete => "deleted",
-        What::Edit | What::Nothing => return edited::rules_of(order),
+        What::Edit | What::Nothing => return describe::rules_change(order),
     };
     word.to_owned()
 }

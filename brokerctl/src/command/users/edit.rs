@@ -1,6 +1,6 @@
 use proto::admin::IdentityAbout;
 
-use super::changes::{self, Whose};
+use super::changes::{self, TenantArg};
 use crate::failure::Failure;
 use crate::session::Session;
 
@@ -26,7 +26,7 @@ pub(crate) struct Edit {
     #[arg(long)]
     label: Option<String>,
     #[command(flatten)]
-    whose: Whose,
+    whose: TenantArg,
 }
 
 impl Edit {

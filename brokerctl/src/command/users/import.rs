@@ -1,14 +1,14 @@
 //! `brokerctl users import`: imports users of other brokers. Reads the whole file, and lets the broker check it, before
 //! the first row is written. Errors give their location, but never the text there, which may be a password.
 
-pub(super) mod ask;
 mod dynsec;
 mod emqx;
 mod emqx4;
-pub(super) mod found;
+pub(super) mod parsed;
 mod passwords;
 mod plain;
 mod table;
+pub(super) mod upload;
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -17,7 +17,7 @@ use files::Others;
 use proto::admin::{IdentitiesChanged, IdentityImport, Told};
 use serde::Serialize;
 
-use super::changes::{self, Whose};
+use super::changes::{self, TenantArg};
 use crate::api::Api;
 use crate::args::Format;
 use crate::command::names::require_groups;
@@ -25,11 +25,11 @@ use crate::failure::Failure;
 use crate::output::json;
 use crate::session::Session;
 use crate::text::printable;
-use ask::{ask_all, print_mistakes, twice};
-use found::{Found, One};
+use parsed::{Entry, Parsed};
+use upload::{duplicate_names, print_errors, upload_all};
 
 /// Enough for about two million users.
-const LARGEST: u64 = 256 << 20;
+const MAX_FILE_SIZE: u64 = 256 << 20;
 
 /// The options of `users import`.
 #[derive(Clone, Debug, Default, clap::Args)]
@@ -49,13 +49,13 @@ pub(crate) struct Import {
     /// How to interpret the names in the file (with client-id, a device must use the name as its
     /// client id and may use any user name)
     #[arg(long, value_enum, default_value = "name")]
-    by: By,
+    by: NameKind,
     /// Replace existing users, and revoke their previous credentials. Disabled users stay disabled.
     /// A repeated import changes nothing, except that plain-text passwords are hashed again
     #[arg(long)]
     replace: bool,
     #[command(flatten)]
-    whose: Whose,
+    whose: TenantArg,
     /// Show the result without importing anything
     #[arg(long)]
     dry_run: bool,
@@ -63,7 +63,7 @@ pub(crate) struct Import {
 
 /// By what a device is known.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, clap::ValueEnum)]
-enum By {
+enum NameKind {
     #[default]
     Name,
     ClientId,
@@ -83,7 +83,7 @@ impl Import {
         if self.file.extension().is_some_and(|it| ["xls", "xlsx", "ods"].iter().any(|kind| it == *kind)) {
             return Err(Failure::Usage(format!("`{}` is a workbook: save it as CSV", self.file.display())));
         }
-        let text = files::read_text(&self.file, LARGEST, Others::ReadAndWrite);
+        let text = files::read_text(&self.file, MAX_FILE_SIZE, Others::ReadAndWrite);
         let text = text.map_err(|why| Failure::Usage(format!("`{}` {why}", self.file.display())))?;
         if files::lines(&text).next().is_none() {
             return Err(Failure::Usage(format!("`{}` contains no users", self.file.display())));
@@ -92,12 +92,12 @@ impl Import {
         for one in &mut found.users {
             let about = one.row.about.get_or_insert_default();
             about.groups.extend(self.groups.iter().cloned());
-            if self.by == By::ClientId {
+            if self.by == NameKind::ClientId {
                 about.client_ids = vec![one.row.name.clone()];
             }
         }
-        found.mistakes.extend(twice(&found.users));
-        self.refuse(session, &found.mistakes, true)?;
+        found.errors.extend(duplicate_names(&found.users));
+        self.fail_on_errors(session, &found.errors, true)?;
         let mut api = Api::connect(&session.global).await?;
         let coming: Vec<String> = found.groups.iter().map(|one| one.row.name.clone()).collect();
         let is_used = |group: &&String| {
@@ -106,7 +106,7 @@ impl Import {
         let named = self.groups.iter().chain(self.superusers.iter().filter(is_used));
         let existing: Vec<String> = named.filter(|group| !coming.contains(group)).cloned().collect();
         require_groups(&mut api, &self.whose.tenant, &existing).await?;
-        let tell = |rows: &[One], kind: &str, is_trial| {
+        let tell = |rows: &[Entry], kind: &str, is_trial| {
             let rows = rows.iter().map(|one| one.row.clone()).collect();
             let (replaces, tenant) = (self.replace, self.whose.tenant.clone());
             let source = format!("file {}", self.file.display());
@@ -117,16 +117,16 @@ impl Import {
             if !is_trial {
                 plain::hash_all(&mut found.users, session.err).await?;
             }
-            let Found { users, groups, clients, everybody, .. } = &found;
+            let Parsed { users, groups, clients, all_clients: everybody, .. } = &found;
             let mut mistakes = Vec::new();
             // Users come last, so that their rules apply from the first moment.
             for (kind, rows) in [("group", groups), ("client", clients), ("all", everybody), ("identity", users)] {
-                let asked = ask_all(&api, rows, |rows| tell(rows, kind, is_trial)).await?;
-                (kept, without_rights) = (asked.kept.len(), asked.without_rights);
-                nodes.extend(asked.silent);
-                mistakes.extend(asked.mistakes.into_values());
+                let asked = upload_all(&api, rows, |rows| tell(rows, kind, is_trial)).await?;
+                (kept, without_rights) = (asked.existing.len(), asked.without_group);
+                nodes.extend(asked.unresponsive);
+                mistakes.extend(asked.errors.into_values());
             }
-            self.refuse(session, &mistakes, is_trial)?;
+            self.fail_on_errors(session, &mistakes, is_trial)?;
         }
         self.report(session, &found, kept)?;
         if without_rights > 0 {
@@ -135,12 +135,12 @@ impl Import {
             writeln!(session.err, "{without_rights} {who} {what}: brokerctl users edit --group GROUP NAME")?;
         }
         let nodes: Vec<Told> = nodes.into_values().collect();
-        changes::complete(&IdentitiesChanged { rows: Vec::new(), nodes })
+        changes::ensure_complete(&IdentitiesChanged { rows: Vec::new(), nodes })
     }
 
-    fn read(&self, text: &str) -> Found {
+    fn read(&self, text: &str) -> Parsed {
         let start = text.trim_start();
-        if start.starts_with('{') && emqx4::USERS.iter().any(|name| text.contains(name)) {
+        if start.starts_with('{') && emqx4::USER_KEYS.iter().any(|name| text.contains(name)) {
             emqx4::read(text, self.superusers.as_deref())
         } else if start.starts_with('{') {
             dynsec::read(text)
@@ -148,23 +148,23 @@ impl Import {
             emqx::read(text, self.hash.as_deref(), self.superusers.as_deref())
         } else if table::has_columns(text) {
             let why = "the table has no header with a column `user_id`: begin it with the line `user_id,password`";
-            Found { mistakes: vec![why.to_owned()], ..Found::default() }
+            Parsed { errors: vec![why.to_owned()], ..Parsed::default() }
         } else {
             passwords::read(text)
         }
     }
 
-    fn refuse(&self, session: &mut Session<'_>, mistakes: &[String], is_trial: bool) -> Result<(), Failure> {
+    fn fail_on_errors(&self, session: &mut Session<'_>, mistakes: &[String], is_trial: bool) -> Result<(), Failure> {
         if mistakes.is_empty() {
             return Ok(());
         }
-        let many = print_mistakes(session.err, mistakes)?;
+        let many = print_errors(session.err, mistakes)?;
         // The user database may have changed since the dry run.
         let part = if is_trial { "nothing" } else { "only a part" };
         Err(Failure::Failed(format!("{part} was imported from `{}`, which has {many}", self.file.display())))
     }
 
-    fn report(&self, session: &mut Session<'_>, found: &Found, kept: usize) -> Result<(), Failure> {
+    fn report(&self, session: &mut Session<'_>, found: &Parsed, kept: usize) -> Result<(), Failure> {
         for note in &found.notes {
             writeln!(session.err, "{}", printable(note))?;
         }

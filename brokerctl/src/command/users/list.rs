@@ -129,7 +129,7 @@ impl<'a> Credential<'a> {
 }
 
 impl List {
-    pub(super) const fn is_narrowed(&self) -> bool {
+    pub(super) const fn is_filtered(&self) -> bool {
         !self.group.is_empty() || self.not_adopted || self.ends_within.is_some()
     }
 
@@ -143,7 +143,7 @@ impl List {
             ends_within_ms: self.ends_within.map_or(0, millis),
             ..IdentityQuestion::default()
         };
-        ask(api, question).await
+        fetch(api, question).await
     }
 
     /// Fails if the tenant or the group does not exist. A deleted group counts while it has members.
@@ -197,7 +197,7 @@ impl List {
         match (is_json, shown) {
             (true, 0) => writeln!(session.out, "[]")?,
             (true, _) => writeln!(session.out, "\n]")?,
-            (false, 0) if self.is_narrowed() => writeln!(session.err, "no such users")?,
+            (false, 0) if self.is_filtered() => writeln!(session.err, "no such users")?,
             (false, 0) => writeln!(session.err, "no users: `brokerctl users add NAME` adds one")?,
             _ => {}
         }
@@ -208,22 +208,22 @@ impl List {
     }
 }
 
-pub(super) async fn ask(api: &mut Api, question: IdentityQuestion) -> Result<Identities, Failure> {
-    match api.ask_here(Question::Identities(question)).await? {
+pub(super) async fn fetch(api: &mut Api, question: IdentityQuestion) -> Result<Identities, Failure> {
+    match api.ask_local(Question::Identities(question)).await? {
         Answer::Identities(page) => Ok(page),
         _ => Err(Failure::unexpected()),
     }
 }
 
-pub(super) async fn one(api: &mut Api, name: &str, tenant: &str) -> Result<Identity, Failure> {
+pub(super) async fn find_user(api: &mut Api, name: &str, tenant: &str) -> Result<Identity, Failure> {
     let question = IdentityQuestion { name: name.into(), tenant: tenant.into(), ..IdentityQuestion::default() };
-    let found = ask(api, question).await?.rows.into_iter().next();
+    let found = fetch(api, question).await?.rows.into_iter().next();
     found.ok_or_else(|| Failure::NotFound(format!("there is no user `{name}`")))
 }
 
 pub(super) async fn show(session: &mut Session<'_>, name: &str, tenant: &str) -> Result<(), Failure> {
     let mut api = Api::connect(&session.global).await?;
-    let one = one(&mut api, name, tenant).await?;
+    let one = find_user(&mut api, name, tenant).await?;
     let user = User::new(&one);
     if session.global.output == Format::Json {
         return json(session.out, &user);

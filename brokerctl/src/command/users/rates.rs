@@ -13,7 +13,7 @@ pub(crate) struct Rates {
 }
 
 impl Rates {
-    pub(crate) fn of(self, about: IdentityAbout) -> IdentityAbout {
+    pub(crate) fn apply(self, about: IdentityAbout) -> IdentityAbout {
         IdentityAbout { messages_rate: self.messages_rate, bytes_rate: self.bytes_rate, ..about }
     }
 }

@@ -26,7 +26,7 @@ pub(super) async fn ask_and_hash(
     check_name(name)?;
     let mut api = Api::connect(&session.global).await?;
     let question = Question::Scram(ScramQuestion { tenant: tenant.to_owned(), name: name.to_owned() });
-    let Answer::Scram(scram) = api.ask_here(question).await? else { return Err(Failure::unexpected()) };
+    let Answer::Scram(scram) = api.ask_local(question).await? else { return Err(Failure::unexpected()) };
     let rounds = NonZeroU32::new(scram.rounds).ok_or_else(Failure::unexpected)?;
     let password = passwd::ask(name, from_stdin, session.err)?;
     hash(&password, rounds, &scram.salt)
@@ -64,7 +64,7 @@ mod tests {
 
     /// Password and salt of the example in RFC 7677.
     #[test]
-    fn a_password_is_kept_as_the_rfc_says() {
+    fn hash_matches_rfc_7677() {
         let salt = BASE64.decode("W22ZaJ0SNY7soEsUEjb6gQ==").unwrap();
         let rounds = NonZeroU32::new(4096).unwrap();
         let text = hash(b"pencil", rounds, &salt).unwrap();
@@ -76,7 +76,7 @@ mod tests {
     }
 
     #[test]
-    fn a_name_that_clients_would_write_otherwise_is_refused() {
+    fn name_changed_by_saslprep_is_refused() {
         assert!(check_name("sensor-17").is_ok() && check_name("Zo\u{eb}").is_ok());
         assert!(check_name("Zoe\u{308}").is_err() && check_name("\u{2168}").is_err());
     }

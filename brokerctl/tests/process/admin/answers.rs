@@ -2,16 +2,16 @@ use std::collections::BTreeSet;
 
 use serde_json::json;
 
-use super::stub::{Cluster, Peer, Ran, run_at};
+use super::stub::{Cluster, Peer, RunOutput, run_with_terminal};
 
 #[track_caller]
-fn assert_code(ran: &Ran, code: u8) {
+fn assert_code(ran: &RunOutput, code: u8) {
     assert_eq!(ran.code, code, "{ran:?}");
 }
 
 #[tokio::test]
 async fn an_answer_covers_every_member_that_is_up() {
-    let cluster = Cluster::of(3, vec![("b", Peer::Answers(2)), ("c", Peer::Down)]).await;
+    let cluster = Cluster::start(3, vec![("b", Peer::Answers(2)), ("c", Peer::Down)]).await;
     let ran = cluster.run("-o json clients count").await;
     assert_code(&ran, 0);
     let nodes = json!({"a": {"total": 3, "connected": 2}, "b": {"total": 2, "connected": 1}});
@@ -26,7 +26,7 @@ async fn an_answer_covers_every_member_that_is_up() {
 
 #[tokio::test]
 async fn members_that_are_down_are_listed_and_not_asked() {
-    let cluster = Cluster::of(1, vec![("b", Peer::Down)]).await;
+    let cluster = Cluster::start(1, vec![("b", Peer::Down)]).await;
     let ran = cluster.run("-o json cluster status").await;
     assert_code(&ran, 0);
     let ran = ran.json();
@@ -38,7 +38,7 @@ async fn members_that_are_down_are_listed_and_not_asked() {
 
 #[tokio::test]
 async fn silent_member_is_named() {
-    let cluster = Cluster::of(2, vec![("b", Peer::Silent), ("c", Peer::Answers(1))]).await;
+    let cluster = Cluster::start(2, vec![("b", Peer::Silent), ("c", Peer::Answers(1))]).await;
     for line in ["clients list", "clients count", "subscriptions list", "topics list", "listeners", "broker stats"] {
         let ran = cluster.run(&format!("-o json {line}")).await;
         assert_code(&ran, 3);
@@ -51,23 +51,23 @@ async fn silent_member_is_named() {
 }
 
 #[tokio::test]
-async fn down_member_is_missed_only_if_asked() {
-    let cluster = Cluster::of(1, vec![("b", Peer::WentDown)]).await;
+async fn down_member_fails_only_with_node_flag() {
+    let cluster = Cluster::start(1, vec![("b", Peer::WentDown)]).await;
     assert_code(&cluster.run("clients list").await, 0);
-    let cluster = Cluster::of(1, vec![("b", Peer::WentDown)]).await;
+    let cluster = Cluster::start(1, vec![("b", Peer::WentDown)]).await;
     assert_code(&cluster.run("clients list --node b").await, 3);
 }
 
 #[tokio::test]
 async fn unlinked_member_counts_as_missing() {
-    let cluster = Cluster::of(1, vec![("b", Peer::CutOff)]).await;
+    let cluster = Cluster::start(1, vec![("b", Peer::Unlinked)]).await;
     let ran = cluster.run("clients list").await;
     assert_code(&ran, 3);
     assert!(ran.err.contains("`b`"), "{ran:?}");
 }
 
 #[tokio::test]
-async fn a_reader_that_has_seen_enough_is_no_failure() {
+async fn broken_pipe_exits_0() {
     struct Head;
     impl std::io::Write for Head {
         fn write(&mut self, _: &[u8]) -> std::io::Result<usize> {
@@ -77,7 +77,7 @@ async fn a_reader_that_has_seen_enough_is_no_failure() {
             Ok(())
         }
     }
-    let cluster = Cluster::of(5, vec![]).await;
+    let cluster = Cluster::start(5, vec![]).await;
     for format in ["table", "json"] {
         let args = ["brokerctl", "--endpoint", &cluster.endpoint, "-o", format, "clients", "list"].map(Into::into);
         let mut err = Vec::new();
@@ -88,8 +88,8 @@ async fn a_reader_that_has_seen_enough_is_no_failure() {
 }
 
 #[tokio::test]
-async fn a_member_that_hangs_is_missed_before_brokerctl_gives_up() {
-    let cluster = Cluster::of(1, vec![("b", Peer::Hangs)]).await;
+async fn hanging_member_is_reported_before_timeout() {
+    let cluster = Cluster::start(1, vec![("b", Peer::Hangs)]).await;
     let ran = cluster.run("--timeout 3s -o json clients list").await;
     assert_code(&ran, 3);
     assert_eq!(ran.json().as_array().map(Vec::len), Some(1));
@@ -97,8 +97,8 @@ async fn a_member_that_hangs_is_missed_before_brokerctl_gives_up() {
 
 #[tokio::test]
 async fn not_found_exits_4_or_3_if_uncertain() {
-    let whole = Cluster::of(1, vec![("b", Peer::Answers(1))]).await;
-    let torn = Cluster::of(1, vec![("b", Peer::Silent)]).await;
+    let whole = Cluster::start(1, vec![("b", Peer::Answers(1))]).await;
+    let torn = Cluster::start(1, vec![("b", Peer::Silent)]).await;
     for line in ["clients show x", "clients kick x", "subscriptions show x", "topics show x"] {
         let ran = whole.run(line).await;
         assert_code(&ran, 4);
@@ -109,8 +109,8 @@ async fn not_found_exits_4_or_3_if_uncertain() {
 }
 
 #[tokio::test]
-async fn one_client_is_found_and_kicked_on_whatever_node() {
-    let cluster = Cluster::of(1, vec![("b", Peer::Answers(2))]).await;
+async fn client_is_found_and_kicked_on_any_node() {
+    let cluster = Cluster::start(1, vec![("b", Peer::Answers(2))]).await;
     let ran = cluster.run("-o json clients show b-00001").await;
     assert_code(&ran, 0);
     assert_eq!((&ran.json()["clientid"], &ran.json()["node"]), (&json!("b-00001"), &json!("b")));
@@ -125,15 +125,15 @@ async fn one_client_is_found_and_kicked_on_whatever_node() {
 
 #[tokio::test]
 async fn client_without_subscriptions_is_found() {
-    let cluster = Cluster::of(1, vec![]).await;
+    let cluster = Cluster::start(1, vec![]).await;
     let ran = cluster.run("-o json subscriptions show a-00000").await;
     assert_code(&ran, 0);
     assert_eq!(ran.json(), json!([]));
 }
 
 #[tokio::test]
-async fn lists_of_many_pages_hold_every_row_once() {
-    let cluster = Cluster::of(1203, vec![("b", Peer::Answers(1100))]).await;
+async fn paged_lists_have_every_row_once() {
+    let cluster = Cluster::start(1203, vec![("b", Peer::Answers(1100))]).await;
     for (line, key) in [("clients list", "clientid"), ("subscriptions list", "topic"), ("topics list", "topic")] {
         let ran = cluster.run(&format!("-o json {line}")).await;
         assert_code(&ran, 0);
@@ -148,8 +148,8 @@ async fn lists_of_many_pages_hold_every_row_once() {
 }
 
 #[tokio::test]
-async fn a_list_too_long_to_be_sorted_is_whole_all_the_same() {
-    let cluster = Cluster::of(6000, vec![("b", Peer::Answers(5000))]).await;
+async fn long_unsorted_list_is_complete() {
+    let cluster = Cluster::start(6000, vec![("b", Peer::Answers(5000))]).await;
     for line in ["topics list", "topics list --limit 10500"] {
         let ran = cluster.run(&format!("-o json {line}")).await;
         assert_code(&ran, 0);
@@ -163,8 +163,8 @@ async fn a_list_too_long_to_be_sorted_is_whole_all_the_same() {
 }
 
 #[tokio::test]
-async fn a_limited_list_is_sorted_and_says_how_many_more_there_are() {
-    let cluster = Cluster::of(1203, vec![("b", Peer::Answers(1100))]).await;
+async fn limited_list_is_sorted_and_counts_the_rest() {
+    let cluster = Cluster::start(1203, vec![("b", Peer::Answers(1100))]).await;
     for line in ["clients list", "subscriptions list", "topics list"] {
         let ran = cluster.run(&format!("--limit 3 --no-headers {line}")).await;
         assert_code(&ran, 0);
@@ -177,25 +177,25 @@ async fn a_limited_list_is_sorted_and_says_how_many_more_there_are() {
 
 #[tokio::test]
 async fn a_terminal_gets_a_hundred_rows_and_a_hint() {
-    let cluster = Cluster::of(150, vec![]).await;
-    let ran = run_at(&cluster.endpoint, "clients list", true).await;
+    let cluster = Cluster::start(150, vec![]).await;
+    let ran = run_with_terminal(&cluster.endpoint, "clients list", true).await;
     assert_eq!(ran.out.lines().count(), 101);
     assert_eq!(ran.err, "50 more: --limit 0 lists all\n");
-    let ran = run_at(&cluster.endpoint, "clients list --limit 0", true).await;
+    let ran = run_with_terminal(&cluster.endpoint, "clients list --limit 0", true).await;
     assert_eq!((ran.out.lines().count(), ran.err.as_str()), (151, ""));
 }
 
 #[tokio::test]
-async fn nothing_to_list_is_no_failure() {
-    let cluster = Cluster::of(0, vec![]).await;
+async fn empty_list_exits_0() {
+    let cluster = Cluster::start(0, vec![]).await;
     let ran = cluster.run("clients list").await;
     assert_eq!((ran.code, ran.out.as_str(), ran.err.as_str()), (0, "", "No clients.\n"));
     assert_eq!(cluster.run("-o json clients list").await.out, "[]\n");
 }
 
 #[tokio::test]
-async fn a_node_narrows_the_answer() {
-    let cluster = Cluster::of(3, vec![("b", Peer::Answers(2)), ("c", Peer::Down)]).await;
+async fn node_flag_selects_one_node() {
+    let cluster = Cluster::start(3, vec![("b", Peer::Answers(2)), ("c", Peer::Down)]).await;
     let ran = cluster.run("-o json clients count --node b").await;
     assert_eq!(ran.json()["total"], 2);
     let ran = cluster.run("status --node b").await;
@@ -207,8 +207,8 @@ async fn a_node_narrows_the_answer() {
 }
 
 #[tokio::test]
-async fn listeners_are_listed_with_and_without_the_word_list() {
-    let cluster = Cluster::of(0, vec![("b", Peer::Answers(0))]).await;
+async fn listeners_defaults_to_list() {
+    let cluster = Cluster::start(0, vec![("b", Peer::Answers(0))]).await;
     let ran = cluster.run("-o json listeners").await;
     assert_eq!(ran.json().as_array().map(Vec::len), Some(2));
     assert_eq!(cluster.run("-o json listeners list --node a").await.json()[0]["id"], "tcp:default");
@@ -216,7 +216,7 @@ async fn listeners_are_listed_with_and_without_the_word_list() {
 
 #[tokio::test]
 async fn listener_commands_use_emqx_words() {
-    let cluster = Cluster::of(0, vec![("b", Peer::Answers(0))]).await;
+    let cluster = Cluster::start(0, vec![("b", Peer::Answers(0))]).await;
     for (line, out) in [
         ("listeners stop tcp:default", "Stop tcp:default listener successfully.\n"),
         ("listeners restart tcp:default", "Restarted tcp:default listener successfully.\n"),
@@ -238,7 +238,7 @@ async fn listener_commands_use_emqx_words() {
 
 #[tokio::test]
 async fn tls_reload_names_failed_node() {
-    let cluster = Cluster::of(0, vec![("b", Peer::Answers(0))]).await;
+    let cluster = Cluster::start(0, vec![("b", Peer::Answers(0))]).await;
     let ran = cluster.run("-o json tls reload --node a").await;
     assert_code(&ran, 0);
     assert_eq!(ran.json()[0]["expires"], "2000-03-01T00:00:00.000Z");
@@ -253,7 +253,7 @@ async fn tls_reload_names_failed_node() {
 
 #[tokio::test]
 async fn join_prints_members_or_reason() {
-    let cluster = Cluster::of(0, vec![("b", Peer::Answers(0))]).await;
+    let cluster = Cluster::start(0, vec![("b", Peer::Answers(0))]).await;
     let ran = cluster.run("cluster join 127.0.0.1:1").await;
     assert_code(&ran, 1);
     assert!(ran.err.contains("seed `127.0.0.1:1` is unreachable: connection refused"), "{ran:?}");
@@ -266,16 +266,16 @@ async fn join_prints_members_or_reason() {
 
 #[tokio::test]
 async fn keygen_needs_no_broker_and_never_repeats() {
-    let first = run_at("unix:/nonexistent", "cluster keygen", false).await;
+    let first = run_with_terminal("unix:/nonexistent", "cluster keygen", false).await;
     assert_code(&first, 0);
     assert_eq!(first.out.trim_end().len(), 64);
-    assert_ne!(run_at("unix:/nonexistent", "cluster keygen", false).await.out, first.out);
+    assert_ne!(run_with_terminal("unix:/nonexistent", "cluster keygen", false).await.out, first.out);
 }
 
 #[tokio::test]
-async fn usage_is_2() {
+async fn usage_error_exits_2() {
     for line in ["", "data", "nosuch", "clients list --limit x", "-o xml status", "clients show"] {
-        let ran = run_at("unix:/nonexistent", line, false).await;
+        let ran = run_with_terminal("unix:/nonexistent", line, false).await;
         assert_code(&ran, 2);
         assert!(ran.out.is_empty() && !ran.err.is_empty(), "{ran:?}");
     }
@@ -283,7 +283,7 @@ async fn usage_is_2() {
 
 #[tokio::test]
 async fn auth_reload_reports_each_node() {
-    let cluster = Cluster::of(1, vec![("b", Peer::Answers(1))]).await;
+    let cluster = Cluster::start(1, vec![("b", Peer::Answers(1))]).await;
     let ran = cluster.run("auth reload").await;
     assert_code(&ran, 0);
     let line = "2 users, 3 rules; 1 sessions and 4 subscriptions ended";
@@ -294,7 +294,7 @@ async fn auth_reload_reports_each_node() {
 
 #[tokio::test]
 async fn auth_reload_fails_with_line() {
-    let cluster = Cluster::of(1, vec![("bad", Peer::Answers(1))]).await;
+    let cluster = Cluster::start(1, vec![("bad", Peer::Answers(1))]).await;
     let ran = cluster.run("auth reload").await;
     assert_code(&ran, 1);
     assert!(

@@ -4,7 +4,7 @@ use proto::admin::node_answer::Answer;
 use proto::admin::node_question::Question;
 use proto::admin::{Bridge, Bridges, RejectedMessage, RejectedMessages};
 
-use super::stub::{Cluster, Peer, run_at};
+use super::stub::{Cluster, Peer, run_with_terminal};
 
 fn id(number: u64) -> String {
     format!("00000000-0000-8000-8000-{number:012}")
@@ -27,7 +27,7 @@ fn failing_over(question: Question) -> Answer {
 #[tokio::test]
 async fn standby_is_listed_only_if_no_node_runs_the_bridge() {
     let (standby, down) = (Peer::Scripted(|_| bridges("elsewhere")), Peer::Scripted(|_| bridges("down")));
-    let cluster = Cluster::of(0, vec![("b", standby), ("c", Peer::Scripted(failing_over)), ("d", down)]).await;
+    let cluster = Cluster::start(0, vec![("b", standby), ("c", Peer::Scripted(failing_over)), ("d", down)]).await;
     for (options, expected) in [
         ("", "cloud c up cloud d down orphan b standby"),
         ("--filter node=b", "orphan b standby"),
@@ -40,8 +40,8 @@ async fn standby_is_listed_only_if_no_node_runs_the_bridge() {
 }
 
 #[tokio::test]
-async fn failover_between_pages_fails_with_a_whole_document() {
-    let cluster = Cluster::of(0, vec![("b", Peer::Scripted(failing_over))]).await;
+async fn failover_between_pages_fails_with_valid_json() {
+    let cluster = Cluster::start(0, vec![("b", Peer::Scripted(failing_over))]).await;
     let ran = cluster.run("-o json --node b bridges rejected cloud").await;
     assert_eq!((ran.code, ran.json().as_array().unwrap().len()), (1, 2), "{ran:?}");
     assert!(ran.err.contains("has left node `b`"), "{ran:?}");
@@ -49,8 +49,8 @@ async fn failover_between_pages_fails_with_a_whole_document() {
 
 #[tokio::test]
 async fn table_keeps_whole_ids_and_escapes_text() {
-    let cluster = Cluster::of(0, vec![("b", Peer::Scripted(failing_over))]).await;
-    let ran = run_at(&cluster.endpoint, "--node b bridges rejected cloud list --limit 1", true).await;
+    let cluster = Cluster::start(0, vec![("b", Peer::Scripted(failing_over))]).await;
+    let ran = run_with_terminal(&cluster.endpoint, "--node b bridges rejected cloud list --limit 1", true).await;
     assert_eq!((ran.code, &*ran.err), (0, "There are more: --limit 0 lists all\n"));
     assert!(ran.out.contains(&id(0)) && !ran.out.contains(['\x1b', '\u{202e}']), "{ran:?}");
 }

@@ -2,18 +2,18 @@ use std::io::{self, Write};
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 
-use brokerd::cluster::Answer as _;
+use brokerd::cluster::RequestHandler as _;
 use prost::Message;
 use proto::admin::node_answer::Answer;
 use proto::admin::node_question::Question;
 use proto::admin::{ListQuestion, NodeAnswer, NodeQuestion, Select};
 
-use super::stub::{Cluster, Looks, Peer, run_at, watched};
+use super::stub::{Cluster, Peer, ReadCounts, counting_node, run_with_terminal};
 
 /// Node `a`, and node `b` of a version that does not filter. Each has clients 00000 to 01199, of which the even ones
 /// are connected.
 async fn two_versions() -> Cluster {
-    Cluster::of(1200, vec![("b", Peer::Earlier(1200))]).await
+    Cluster::start(1200, vec![("b", Peer::OldVersion(1200))]).await
 }
 
 fn rows(out: &str) -> Vec<&str> {
@@ -21,7 +21,7 @@ fn rows(out: &str) -> Vec<&str> {
 }
 
 #[tokio::test]
-async fn a_filter_finds_the_rows_of_every_node_whatever_its_version() {
+async fn filter_works_across_node_versions() {
     let cluster = two_versions().await;
     for (line, wanted) in [
         (
@@ -44,7 +44,7 @@ async fn a_filter_finds_the_rows_of_every_node_whatever_its_version() {
 }
 
 #[tokio::test]
-async fn the_top_ones_are_those_of_the_whole_cluster() {
+async fn sort_and_limit_span_the_cluster() {
     let cluster = two_versions().await;
     for (sort, wanted) in
         [("-clientid", ["b-01199", "b-01198", "b-01197"]), ("connected", ["a-00001", "a-00003", "a-00005"])]
@@ -58,7 +58,7 @@ async fn the_top_ones_are_those_of_the_whole_cluster() {
 }
 
 #[tokio::test]
-async fn a_mistake_is_told_before_anything_is_asked() {
+async fn usage_errors_are_found_before_connecting() {
     for (line, told) in [
         ("clients list --filter conected=true", "did you mean `connected`?"),
         ("topics list --sort size", "there are topic, node"),
@@ -66,14 +66,14 @@ async fn a_mistake_is_told_before_anything_is_asked() {
         ("clients list --filter keepalive>x", "`keepalive` is a number, and `x` is none"),
         ("-o csv clients count", "use `-o json`"),
     ] {
-        let ran = run_at("unix:/nonexistent", line, false).await;
+        let ran = run_with_terminal("unix:/nonexistent", line, false).await;
         assert!(ran.code == 2 && ran.err.contains(told), "{line}: {ran:?}");
     }
 }
 
 #[tokio::test]
-async fn csv_has_every_column_and_json_those_that_were_chosen() {
-    let cluster = Cluster::of(2, vec![]).await;
+async fn csv_and_json_print_selected_columns() {
+    let cluster = Cluster::start(2, vec![]).await;
     let ran = cluster.run("-o csv subscriptions list").await;
     assert_eq!(
         ran.out,
@@ -88,8 +88,8 @@ async fn csv_has_every_column_and_json_those_that_were_chosen() {
 }
 
 #[tokio::test]
-async fn a_list_is_not_said_to_be_empty_where_a_member_did_not_answer() {
-    let cluster = Cluster::of(0, vec![("b", Peer::Silent)]).await;
+async fn partial_list_is_not_reported_as_empty() {
+    let cluster = Cluster::start(0, vec![("b", Peer::Silent)]).await;
     for line in
         ["clients list", "sessions list", "subscriptions list", "topics list", "clients list --filter connected=true"]
     {
@@ -101,7 +101,7 @@ async fn a_list_is_not_said_to_be_empty_where_a_member_did_not_answer() {
             ran.err
         );
     }
-    let cluster = Cluster::of(0, vec![("b", Peer::Down)]).await;
+    let cluster = Cluster::start(0, vec![("b", Peer::Down)]).await;
     assert_eq!(cluster.run("clients list").await.err, "No clients.\nnot asked: `b` is down\n");
     assert_eq!(
         cluster.run("clients list --filter connected=true").await.err,
@@ -110,8 +110,8 @@ async fn a_list_is_not_said_to_be_empty_where_a_member_did_not_answer() {
 }
 
 #[tokio::test]
-async fn a_long_list_is_in_order_on_nodes_of_this_version() {
-    let cluster = Cluster::of(6000, vec![("b", Peer::Answers(6000))]).await;
+async fn long_list_is_sorted_on_current_nodes() {
+    let cluster = Cluster::start(6000, vec![("b", Peer::Answers(6000))]).await;
     for line in ["clients list", "subscriptions list", "topics list"] {
         let ran = cluster.run(&format!("--no-headers {line}")).await;
         let lines = rows(&ran.out);
@@ -120,9 +120,9 @@ async fn a_long_list_is_in_order_on_nodes_of_this_version() {
 }
 
 /// An output that breaks after this many flushes.
-struct Reader(usize, Vec<u8>);
+struct BreakingPipe(usize, Vec<u8>);
 
-impl Write for Reader {
+impl Write for BreakingPipe {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         self.1.extend_from_slice(bytes);
         Ok(bytes.len())
@@ -134,11 +134,11 @@ impl Write for Reader {
 }
 
 #[tokio::test]
-async fn a_list_is_watched_until_nobody_reads_it() {
-    let cluster = Cluster::of(1, vec![]).await;
+async fn watch_ends_on_broken_pipe() {
+    let cluster = Cluster::start(1, vec![]).await;
     let line = "brokerctl --no-headers clients list --columns clientid --watch=1ms --endpoint";
     let args = line.split(' ').map(Into::into).chain([cluster.endpoint.clone().into()]);
-    let (mut out, mut err) = (Reader(3, Vec::new()), Vec::new());
+    let (mut out, mut err) = (BreakingPipe(3, Vec::new()), Vec::new());
     let mut streams = brokerctl::Streams { out: &mut out, err: &mut err, is_terminal: false };
     let code = brokerctl::run(args, &mut streams).await;
     assert_eq!((code, String::from_utf8_lossy(&err).as_ref()), (0, ""));
@@ -149,8 +149,8 @@ async fn a_list_is_watched_until_nobody_reads_it() {
 #[tokio::test]
 async fn paging_and_search_read_few_rows() {
     let ask = async |list: ListQuestion| {
-        let looks = Arc::<Looks>::default();
-        let node = watched("a", 100_000, looks.clone());
+        let looks = Arc::<ReadCounts>::default();
+        let node = counting_node("a", 100_000, looks.clone());
         let (mut rows, mut list) = (0, list);
         loop {
             let question = NodeQuestion { question: Some(Question::Clients(list.clone())) };
@@ -164,14 +164,18 @@ async fn paging_and_search_read_few_rows() {
         }
     };
     let (rows, looks) = ask(ListQuestion { limit: 100, total: true, ..ListQuestion::default() }).await;
-    assert_eq!((rows, looks.views.load(Relaxed), looks.names.load(Relaxed)), (100, 100, 0), "nothing is put in order");
+    assert_eq!(
+        (rows, looks.views.load(Relaxed), looks.id_scans.load(Relaxed)),
+        (100, 100, 0),
+        "nothing is put in order"
+    );
     let search = async |filter: &str| {
         let select = Select { list: "clients".into(), filters: vec![filter.into()], ..Select::default() };
         ask(ListQuestion { select: Some(select), limit: 2000, ..ListQuestion::default() }).await
     };
     let (rows, looks) = search("clientid=*9999*").await;
-    assert_eq!((rows, looks.views.load(Relaxed), looks.names.load(Relaxed)), (19, 19, 1), "only these");
+    assert_eq!((rows, looks.views.load(Relaxed), looks.id_scans.load(Relaxed)), (19, 19, 1), "only these");
     let (rows, looks) = search("username=nobody").await;
-    assert_eq!((rows, looks.views.load(Relaxed), looks.names.load(Relaxed)), (0, 100_000, 1), "each once");
-    assert!(looks.most.load(Relaxed) <= 1000, "{} in one turn", looks.most.load(Relaxed));
+    assert_eq!((rows, looks.views.load(Relaxed), looks.id_scans.load(Relaxed)), (0, 100_000, 1), "each once");
+    assert!(looks.max_batch.load(Relaxed) <= 1000, "{} in one turn", looks.max_batch.load(Relaxed));
 }

@@ -38,7 +38,7 @@ async fn default_socket_is_private() {
 }
 
 #[tokio::test]
-async fn a_runtime_directory_that_somebody_else_could_fill_is_refused() {
+async fn unsafe_runtime_directory_is_refused() {
     let dir = tempfile::tempdir().unwrap();
     symlink(dir.path(), dir.path().join("run")).unwrap();
     let error = try_serve(dir.path(), Endpoint::Auto).await.unwrap_err().to_string();
@@ -62,7 +62,7 @@ async fn a_dead_socket_file_is_replaced() {
 }
 
 #[tokio::test]
-async fn a_live_socket_refuses_the_start_and_goes_on() {
+async fn socket_in_use_refuses_second_start() {
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().join("admin.sock");
     let admin = try_serve(dir.path(), Endpoint::Unix(path.clone())).await.unwrap();
@@ -83,7 +83,7 @@ async fn a_file_that_is_no_socket_is_left_alone() {
 }
 
 #[tokio::test]
-async fn tcp_needs_the_token_that_only_this_user_can_read() {
+async fn tcp_requires_private_token() {
     let dir = tempfile::tempdir().unwrap();
     let admin =
         serve(dir.path(), Endpoint::Tcp(std::net::SocketAddr::from(([127, 0, 0, 1], 0)).into()), 1, vec![]).await;
@@ -108,7 +108,7 @@ async fn tcp_needs_the_token_that_only_this_user_can_read() {
 }
 
 #[tokio::test]
-async fn an_address_outside_the_machine_is_refused() {
+async fn non_loopback_address_is_refused() {
     let dir = tempfile::tempdir().unwrap();
     let error =
         try_serve(dir.path(), Endpoint::Tcp(std::net::SocketAddr::from(([0, 0, 0, 0], 0)).into())).await.unwrap_err();
@@ -116,7 +116,7 @@ async fn an_address_outside_the_machine_is_refused() {
 }
 
 #[tokio::test]
-async fn a_taken_port_is_named_with_its_key() {
+async fn port_in_use_error_names_the_key() {
     let dir = tempfile::tempdir().unwrap();
     let taken = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
     let address = taken.local_addr().unwrap();
@@ -125,7 +125,7 @@ async fn a_taken_port_is_named_with_its_key() {
 }
 
 #[tokio::test]
-async fn junk_is_cut_off_and_leaves_the_api_serving() {
+async fn api_survives_junk_input() {
     let dir = tempfile::tempdir().unwrap();
     let unix = serve(dir.path(), Endpoint::Unix(dir.path().join("u.sock")), 1, vec![("b", Peer::Answers(1))]).await;
     let tcp = serve(dir.path(), Endpoint::Tcp(std::net::SocketAddr::from(([127, 0, 0, 1], 0)).into()), 1, vec![]).await;

@@ -7,14 +7,14 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use brokerd::admin::{Admin, AdminParts, Listener, Local, NodeInfo, Nodes, Order, ThisNode};
-use brokerd::cluster::{Answer, AskError, JoinError, Member, MemberState};
+use brokerd::cluster::{AskError, JoinError, Member, MemberState, RequestHandler};
 use brokerd::config::Endpoint;
 use brokerd::listener::{Certificate, ControlError};
 use brokerd::metrics::Metrics;
 use brokerd::registry::Boxed;
 use brokerd::tickets::KeyView;
 use brokerd::worker::view::{ClientView, Count, SubscriptionView};
-use brokerd::worker::{Cursor, Page, Placed};
+use brokerd::worker::{Cursor, IndexedRow, Page};
 use bytes::Bytes;
 use prost::Message;
 use proto::admin::node_question::Question;
@@ -23,21 +23,21 @@ use proto::admin::{NodeAnswer, NodeQuestion, node_answer};
 const WORKERS: usize = 2;
 
 /// The clients of one node, by number. Each has one subscription, to `<its id>/#`.
-pub(crate) struct Fixed {
+pub(crate) struct StubNode {
     node: &'static str,
     clients: usize,
-    looks: Arc<Looks>,
+    reads: Arc<ReadCounts>,
 }
 
 #[derive(Default)]
-pub(crate) struct Looks {
+pub(crate) struct ReadCounts {
     pub(crate) views: AtomicUsize,
     /// The highest number of clients read in one turn.
-    pub(crate) most: AtomicUsize,
-    pub(crate) names: AtomicUsize,
+    pub(crate) max_batch: AtomicUsize,
+    pub(crate) id_scans: AtomicUsize,
 }
 
-impl Fixed {
+impl StubNode {
     fn id(&self, number: usize) -> Arc<str> {
         format!("{}-{number:05}", self.node).into()
     }
@@ -83,23 +83,23 @@ fn ready<'a, T: Send + 'a>(value: T) -> Boxed<'a, T> {
     Box::pin(std::future::ready(value))
 }
 
-impl Local for Fixed {
+impl Local for StubNode {
     fn clients(&self, from: Option<Cursor>, limit: usize) -> Boxed<'_, Page<ClientView>> {
         let (rows, next) = self.page(from, limit);
         ready((rows.into_iter().map(|number| self.view(number)).collect(), next))
     }
     fn client_ids(&self) -> Boxed<'_, Vec<Arc<str>>> {
         Box::pin(async {
-            self.looks.names.fetch_add(1, Ordering::Relaxed); // only if the caller awaits them
+            self.reads.id_scans.fetch_add(1, Ordering::Relaxed); // only if the caller awaits them
             (0..self.clients).map(|number| self.id(number)).collect()
         })
     }
     fn first_client_ids(&self, count: usize) -> Boxed<'_, Vec<Arc<str>>> {
         ready((0..self.clients.min(count)).map(|number| self.id(number)).collect())
     }
-    fn clients_named<'a>(&'a self, client_ids: &'a [Arc<str>]) -> Boxed<'a, Vec<Placed<ClientView>>> {
-        self.looks.views.fetch_add(client_ids.len(), Ordering::Relaxed);
-        self.looks.most.fetch_max(client_ids.len(), Ordering::Relaxed);
+    fn clients_named<'a>(&'a self, client_ids: &'a [Arc<str>]) -> Boxed<'a, Vec<IndexedRow<ClientView>>> {
+        self.reads.views.fetch_add(client_ids.len(), Ordering::Relaxed);
+        self.reads.max_batch.fetch_max(client_ids.len(), Ordering::Relaxed);
         let found = client_ids.iter().enumerate().filter_map(|(place, id)| Some((place, self.view(self.number(id)?))));
         ready(found.collect())
     }
@@ -120,13 +120,13 @@ impl Local for Fixed {
         client_ids: &'a [Arc<str>],
         behind: Option<String>,
         limit: usize,
-    ) -> Boxed<'a, Vec<Placed<SubscriptionView>>> {
+    ) -> Boxed<'a, Vec<IndexedRow<SubscriptionView>>> {
         // Lists contain a subscription of the first client too. Only a question for that client alone finds none.
         let least = usize::from(client_ids.len() == 1);
         let numbers = client_ids.iter().map(|client_id| self.number(client_id)).enumerate();
         let rows =
             numbers.filter_map(|(place, number)| Some((place, self.subscription(number.filter(|n| *n >= least)?))));
-        let is_new = |(place, row): &Placed<SubscriptionView>| {
+        let is_new = |(place, row): &IndexedRow<SubscriptionView>| {
             *place > 0 || behind.as_ref().is_none_or(|behind| *row.filter > **behind)
         };
         ready(rows.filter(is_new).take(limit).collect())
@@ -190,7 +190,7 @@ impl Local for Fixed {
 pub(crate) enum Peer {
     Answers(usize),
     /// Answers like a version that does not know `Select`, and returns rows in any order.
-    Earlier(usize),
+    OldVersion(usize),
     /// Answers with the result of this function.
     Scripted(fn(Question) -> node_answer::Answer),
     /// Does not answer, which the cluster reports at once.
@@ -200,7 +200,7 @@ pub(crate) enum Peer {
     /// Went down after the members were listed, and before the question.
     WentDown,
     /// Has no link to node `a`, but does not count as down yet.
-    CutOff,
+    Unlinked,
     Down,
 }
 
@@ -210,13 +210,13 @@ struct Peers {
 }
 
 pub(crate) fn this_node(node: &'static str, clients: usize) -> ThisNode {
-    watched(node, clients, Arc::default())
+    counting_node(node, clients, Arc::default())
 }
 
 /// Like [`this_node`], but counts reads in `looks`.
-pub(crate) fn watched(node: &'static str, clients: usize, looks: Arc<Looks>) -> ThisNode {
+pub(crate) fn counting_node(node: &'static str, clients: usize, looks: Arc<ReadCounts>) -> ThisNode {
     let info = NodeInfo { name: node.into(), version: "0.1.0".into(), generation: 7, started_at: 1_684_736_435_155 };
-    ThisNode::new(info, Arc::new(Fixed { node, clients, looks }))
+    ThisNode::new(info, Arc::new(StubNode { node, clients, reads: looks }))
 }
 
 fn member(name: &str, state: MemberState) -> Member {
@@ -245,7 +245,7 @@ impl Nodes for Peers {
         Box::pin(async move {
             match self.peers.iter().find(|(name, _)| **name == node) {
                 Some((name, Peer::Answers(clients))) => Ok(this_node(name, *clients).answer(question).await),
-                Some((name, Peer::Earlier(clients))) => {
+                Some((name, Peer::OldVersion(clients))) => {
                     let mut question = NodeQuestion::decode(question).unwrap();
                     if let Some(Question::Clients(list) | Question::Subscriptions(list) | Question::Topics(list)) =
                         &mut question.question
@@ -259,7 +259,7 @@ impl Nodes for Peers {
                     Ok(NodeAnswer { answer, ..NodeAnswer::default() }.encode_to_vec().into())
                 }
                 Some((_, Peer::Silent)) => Err(AskError::Silent(node.into())),
-                Some((_, Peer::CutOff)) => Err(AskError::NotUp(node.into())),
+                Some((_, Peer::Unlinked)) => Err(AskError::NotUp(node.into())),
                 Some((_, Peer::WentDown)) => {
                     let mut members = self.members.lock().unwrap();
                     let gone = members.iter_mut().filter(|member| member.name == node);
@@ -300,30 +300,30 @@ pub(crate) async fn serve(dir: &Path, listen: Endpoint, clients: usize, peers: V
 }
 
 #[derive(Debug)]
-pub(crate) struct Ran {
+pub(crate) struct RunOutput {
     pub(crate) code: u8,
     pub(crate) out: String,
     pub(crate) err: String,
 }
 
-impl Ran {
+impl RunOutput {
     pub(crate) fn json(&self) -> serde_json::Value {
         serde_json::from_str(&self.out).unwrap_or_else(|error| panic!("not one JSON document ({error}): {self:?}"))
     }
 }
 
 /// Runs a command line, split at spaces, in this process.
-pub(crate) async fn run(endpoint: &str, line: &str) -> Ran {
-    run_at(endpoint, line, false).await
+pub(crate) async fn run(endpoint: &str, line: &str) -> RunOutput {
+    run_with_terminal(endpoint, line, false).await
 }
 
 /// Like [`run`], optionally with a terminal as output.
-pub(crate) async fn run_at(endpoint: &str, line: &str, is_terminal: bool) -> Ran {
+pub(crate) async fn run_with_terminal(endpoint: &str, line: &str, is_terminal: bool) -> RunOutput {
     let (mut out, mut err) = (Vec::new(), Vec::new());
     let args = ["brokerctl", "--endpoint", endpoint].into_iter().chain(line.split_whitespace()).map(Into::into);
     let mut streams = brokerctl::Streams { out: &mut out, err: &mut err, is_terminal };
     let code = brokerctl::run(args, &mut streams).await;
-    Ran { code, out: String::from_utf8(out).unwrap(), err: String::from_utf8(err).unwrap() }
+    RunOutput { code, out: String::from_utf8(out).unwrap(), err: String::from_utf8(err).unwrap() }
 }
 
 pub(crate) struct Cluster {
@@ -333,12 +333,12 @@ pub(crate) struct Cluster {
 }
 
 impl Cluster {
-    pub(crate) async fn of(clients: usize, peers: Vec<(&'static str, Peer)>) -> Self {
+    pub(crate) async fn start(clients: usize, peers: Vec<(&'static str, Peer)>) -> Self {
         let dir = tempfile::tempdir().unwrap();
         let admin = serve(dir.path(), Endpoint::Unix(dir.path().join("admin.sock")), clients, peers).await;
         Self { endpoint: admin.endpoint().to_string(), _admin: admin, _dir: dir }
     }
-    pub(crate) async fn run(&self, line: &str) -> Ran {
+    pub(crate) async fn run(&self, line: &str) -> RunOutput {
         run(&self.endpoint, line).await
     }
 }

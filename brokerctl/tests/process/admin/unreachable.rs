@@ -5,7 +5,7 @@ use tokio::net::{TcpListener, UnixListener};
 use super::stub::{Cluster, run};
 
 #[tokio::test]
-async fn nothing_there_is_6() {
+async fn missing_broker_exits_6() {
     let dir = tempfile::tempdir().unwrap();
     let ran = run(&format!("unix:{}/none.sock", dir.path().display()), "status").await;
     assert_eq!((ran.code, ran.out.as_str()), (6, ""), "{ran:?}");
@@ -17,7 +17,7 @@ async fn nothing_there_is_6() {
 }
 
 #[tokio::test]
-async fn a_socket_that_never_answers_is_6_in_time() {
+async fn mute_socket_times_out_with_6() {
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().join("mute.sock");
     let _mute = UnixListener::bind(&path).unwrap();
@@ -29,7 +29,7 @@ async fn a_socket_that_never_answers_is_6_in_time() {
 }
 
 #[tokio::test]
-async fn a_service_that_speaks_something_else_is_6() {
+async fn non_grpc_service_exits_6() {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = listener.local_addr().unwrap().to_string();
     let other = async {
@@ -47,8 +47,8 @@ async fn a_service_that_speaks_something_else_is_6() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
-async fn the_program_exits_with_the_code_of_its_library() {
-    let cluster = Cluster::of(1, vec![]).await;
+async fn binary_returns_library_exit_code() {
+    let cluster = Cluster::start(1, vec![]).await;
     let brokerctl = |args: &'static str, endpoint: String| {
         tokio::task::spawn_blocking(move || {
             let mut command = Command::new(env!("CARGO_BIN_EXE_brokerctl"));

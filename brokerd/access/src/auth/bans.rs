@@ -2,26 +2,26 @@
 
 use std::net::IpAddr;
 
-use super::{Identity, Rules};
+use super::{Identity, Policy};
 use crate::identities::Banned;
 
-impl Rules {
+impl Policy {
     #[must_use]
     pub fn ban_of_address(&self, address: IpAddr) -> Option<Banned> {
-        self.table.as_ref()?.rows.ban_of_address(address)
+        self.user_db.as_ref()?.rows.ban_of_address(address)
     }
 
     /// The ban on a client with this address, client id and user name. The client need not be authenticated.
     #[must_use]
     pub fn ban_of(&self, address: IpAddr, client_id: &str, user: Option<&str>) -> Option<Banned> {
-        let rows = &self.table.as_ref()?.rows;
+        let rows = &self.user_db.as_ref()?.rows;
         rows.ban_of_address(address).or_else(|| rows.ban_of_names(client_id, user))
     }
 
     /// A ban that applies only within this tenant.
     #[must_use]
     pub fn ban_of_tenant(&self, tenant: &str, client_id: &str, user: Option<&str>) -> Option<Banned> {
-        let table = self.table.as_ref().filter(|_| !tenant.is_empty())?;
+        let table = self.user_db.as_ref().filter(|_| !tenant.is_empty())?;
         table.rows.ban_of_tenant(tenant, client_id, user)
     }
 

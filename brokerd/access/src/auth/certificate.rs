@@ -1,13 +1,13 @@
 //! Identifies clients by their certificate, which the listener has already verified.
 
-use super::identify::Answer;
-use super::{Access, Credentials, Denied, Rules};
+use super::identify::LoginResult;
+use super::{Access, Credentials, Denied, Policy};
 use crate::identities::{Fingerprints, is_disabled};
 
 impl Access {
     /// A revoked or expired certificate counts as missing, so the next source is tried.
-    pub(super) fn ask_certificate(&self, rules: &Rules, given: &Credentials) -> Answer {
-        let (Some(certificate), Some(table)) = (&given.certificate, &rules.table) else { return Ok(None) };
+    pub(super) fn try_certificate(&self, rules: &Policy, given: &Credentials) -> LoginResult {
+        let (Some(certificate), Some(table)) = (&given.certificate, &rules.user_db) else { return Ok(None) };
         let prints = Fingerprints::of(certificate);
         let holders = table.rows.holders(&given.tenant, &prints);
         if holders.is_empty() {
@@ -16,11 +16,11 @@ impl Access {
         // After a network partition, two identities can have the same certificate. The user name then selects one.
         let is_meant = |name: &str| given.username.as_deref().map_or(holders.len() == 1, |given| given == name);
         let holder = holders.iter().find(|key| is_meant(&key.name)).ok_or(Denied::BadUserNameOrPassword)?;
-        let name = given.known_as(&holder.name);
+        let name = given.full_name(&holder.name);
         let Some(row) = table.rows.identity(&name) else { return Ok(None) };
         if is_disabled(&row) {
             return Err(Denied::BadUserNameOrPassword);
         }
-        Ok(prints.opens(&row, table.rows.now()).map(|one| table.let_in(&name, &row, one)))
+        Ok(prints.opens(&row, table.rows.now()).map(|one| table.admit(&name, &row, one)))
     }
 }

@@ -4,17 +4,18 @@ use std::sync::Arc;
 
 use tokio::time::Instant;
 
-use super::table::Proof;
-use super::{Access, Connection, Identity, Principal, Rules};
+use super::user_db::LoginRecord;
+use super::{Access, Connection, Identity, Policy, Principal};
 
 /// The placeholders whose values a stored session lacks.
-const OF_CONNECTION: [&str; 6] = ["listener", "peerport", "peername", "cert_subject", "cert_common_name", "proto_name"];
+const CONNECTION_PLACEHOLDERS: [&str; 6] =
+    ["listener", "peerport", "peername", "cert_subject", "cert_common_name", "proto_name"];
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Context {
+pub(super) struct LoginContext {
     pub(super) connection: Connection,
     /// The user name in the CONNECT of an anonymous client.
-    pub(super) claimed: Option<Box<str>>,
+    pub(super) unverified_name: Option<Box<str>>,
     pub(super) since: Instant,
     /// The cache generation in which the sources last allowed the client's will, or would have been queried about one.
     pub(super) generation: Option<u64>,
@@ -22,12 +23,12 @@ pub(super) struct Context {
 
 /// A client's certificate chain in DER, leaf first, and the listener that verified it.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Chain {
+pub(super) struct CertChain {
     pub(super) listener: String,
     pub(super) certificates: Vec<Vec<u8>>,
 }
 
-pub(super) type IsRevoked = Box<dyn Fn(&str, &[Vec<u8>]) -> bool + Send + Sync>;
+pub(super) type RevocationCheck = Box<dyn Fn(&str, &[Vec<u8>]) -> bool + Send + Sync>;
 
 impl Access {
     /// Sets the function that checks a listener's id and a client's chain against the revocation lists. Only the first
@@ -40,27 +41,27 @@ impl Access {
 impl Identity {
     /// Makes later publications depend on the client's certificates. `chain` returns the listener's id and the certificates.
     pub fn note_certificate(&mut self, chain: impl FnOnce() -> Option<(String, Vec<Vec<u8>>)>) {
-        if let Some(proof) = self.proof.as_mut().filter(|proof| proof.chain.is_none())
+        if let Some(proof) = self.login.as_mut().filter(|proof| proof.chain.is_none())
             && let Some((listener, certificates)) = chain()
         {
-            Arc::make_mut(proof).chain = Some(Arc::new(Chain { listener, certificates }));
+            Arc::make_mut(proof).chain = Some(Arc::new(CertChain { listener, certificates }));
         }
     }
 
-    pub(super) fn context(&self) -> Option<&Context> {
-        self.proof.as_ref()?.context.as_deref()
+    pub(super) fn context(&self) -> Option<&LoginContext> {
+        self.login.as_ref()?.context.as_deref()
     }
 
-    fn set_context(&mut self, context: Context) {
-        if let Some(proof) = &mut self.proof {
-            Arc::<Proof>::make_mut(proof).context = Some(Arc::new(context));
+    fn set_context(&mut self, context: LoginContext) {
+        if let Some(proof) = &mut self.login {
+            Arc::<LoginRecord>::make_mut(proof).context = Some(Arc::new(context));
         }
     }
 }
 
-impl Rules {
+impl Policy {
     pub(super) fn has_revoked_certificate(&self, identity: &Identity) -> bool {
-        let chain = identity.proof.as_ref().and_then(|proof| proof.chain.as_ref());
+        let chain = identity.login.as_ref().and_then(|proof| proof.chain.as_ref());
         chain
             .zip(self.logins.is_revoked.get())
             .is_some_and(|(it, is_revoked)| is_revoked(&it.listener, &it.certificates))
@@ -75,7 +76,12 @@ impl Rules {
     ) {
         if self.has_authorizers() && identity.context().is_none() {
             let claimed = claimed.filter(|_| identity.principal == Principal::Anonymous).map(Into::into);
-            identity.set_context(Context { connection: *describe(), claimed, since: Instant::now(), generation: None });
+            identity.set_context(LoginContext {
+                connection: *describe(),
+                unverified_name: claimed,
+                since: Instant::now(),
+                generation: None,
+            });
         }
     }
 
@@ -83,7 +89,7 @@ impl Rules {
     /// it.
     pub fn confirm(&self, identity: &mut Identity) {
         if let Some(context) = identity.context() {
-            identity.set_context(Context { generation: self.generation(), ..context.clone() });
+            identity.set_context(LoginContext { generation: self.generation(), ..context.clone() });
         }
     }
 
@@ -98,9 +104,9 @@ impl Rules {
     }
 
     /// Whether all placeholder values for this client are known. After a restart or a failover, some may be missing.
-    pub(super) fn can_describe(&self, identity: &Identity) -> bool {
+    pub(super) fn has_all_placeholders(&self, identity: &Identity) -> bool {
         let uses = |name: &str| self.permissions.backends().any(|backend| backend.settings.uses(name));
         let lacks_name = identity.principal == Principal::Anonymous && self.permissions.config.trust_username;
-        identity.context().is_some() || !lacks_name && !OF_CONNECTION.into_iter().any(uses)
+        identity.context().is_some() || !lacks_name && !CONNECTION_PLACEHOLDERS.into_iter().any(uses)
     }
 }

@@ -4,8 +4,8 @@ use std::sync::Arc;
 
 use brokerd_config::{Authenticator, Listener};
 
-use super::{Identity, Rules};
-use crate::identities::known_as;
+use super::{Identity, Policy};
+use crate::identities::full_name;
 
 #[derive(Default)]
 pub struct Credentials {
@@ -57,16 +57,16 @@ impl Credentials {
     }
 
     /// The name with its tenant, which is unique on this node.
-    pub(super) fn known_as<'a>(&self, name: &'a str) -> Cow<'a, str> {
-        known_as(&self.tenant, name)
+    pub(super) fn full_name<'a>(&self, name: &'a str) -> Cow<'a, str> {
+        full_name(&self.tenant, name)
     }
 }
 
-impl Rules {
+impl Policy {
     /// The client details that external authorization sources receive. `claimed` is the user name in its CONNECT.
     #[must_use]
     pub fn credentials(&self, client_id: Arc<str>, identity: &Identity, claimed: Option<&str>) -> Credentials {
-        let claimed = claimed.or_else(|| identity.context()?.claimed.as_deref());
+        let claimed = claimed.or_else(|| identity.context()?.unverified_name.as_deref());
         let connection = identity.context().map(|context| Box::new(context.connection.clone()));
         let username = identity.principal.name().or(claimed.filter(|_| self.permissions.config.trust_username));
         let (username, tenant) = (username.map(Into::into), identity.tenant().into());

@@ -6,11 +6,11 @@ use brokerd_config::printable;
 use files::Others;
 
 /// Enough for two million users.
-const LARGEST_PASSWORDS: u64 = 256 << 20;
-const LARGEST_ACL: u64 = 16 << 20;
+const MAX_PASSWORD_FILE_SIZE: u64 = 256 << 20;
+const MAX_ACL_FILE_SIZE: u64 = 16 << 20;
 
-const PASSWORDS: &str = "auth.password_file";
-const ACL: &str = "auth.acl_file";
+const PASSWORD_FILE_KEY: &str = "auth.password_file";
+const ACL_FILE_KEY: &str = "auth.acl_file";
 
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("line {line}: {why}")]
@@ -37,14 +37,14 @@ pub enum AccessError {
 }
 
 /// How a reload handles an unusable file.
-pub(super) enum BadFiles {
+pub(super) enum OnBadFile {
     Fail,
     /// The source of that file stays unchanged. Holds the first error.
     Skip(Option<AccessError>),
 }
 
-impl BadFiles {
-    pub(super) fn or_former<T>(&mut self, new: Result<T, AccessError>, former: Option<T>) -> Result<T, AccessError> {
+impl OnBadFile {
+    pub(super) fn or_previous<T>(&mut self, new: Result<T, AccessError>, former: Option<T>) -> Result<T, AccessError> {
         match (new, former, self) {
             (Err(error), Some(former), Self::Skip(first)) => {
                 tracing::error!(%error, "cannot reload a file: keeping its old contents");
@@ -57,16 +57,16 @@ impl BadFiles {
 }
 
 pub(super) fn read_passwords<T>(path: &Path, parse: impl FnOnce(&str) -> Result<T, BadLine>) -> Result<T, AccessError> {
-    read(PASSWORDS, path, LARGEST_PASSWORDS, Others::Nothing, parse)
+    read(PASSWORD_FILE_KEY, path, MAX_PASSWORD_FILE_SIZE, Others::Nothing, parse)
 }
 
 pub(super) fn read_acl<T>(path: &Path, parse: impl FnOnce(&str) -> Result<T, BadLine>) -> Result<T, AccessError> {
-    read(ACL, path, LARGEST_ACL, Others::Read, parse)
+    read(ACL_FILE_KEY, path, MAX_ACL_FILE_SIZE, Others::Read, parse)
 }
 
 /// An error for a line that is valid on its own, but not in this configuration.
-pub(super) fn wrong_rule(path: &Path, line: usize, why: &str) -> AccessError {
-    AccessError::File { key: ACL, path: path.to_owned(), why: BadLine { line, why: why.into() }.to_string() }
+pub(super) fn rule_error(path: &Path, line: usize, why: &str) -> AccessError {
+    AccessError::File { key: ACL_FILE_KEY, path: path.to_owned(), why: BadLine { line, why: why.into() }.to_string() }
 }
 
 fn read<T>(
@@ -78,7 +78,7 @@ fn read<T>(
 ) -> Result<T, AccessError> {
     let text = files::read_text(path, largest, others).map_err(|why| {
         let makes = format!("{why}: create it with `brokerctl passwd {} NAME`", path.display());
-        if key == PASSWORDS && !path.exists() { makes } else { why }
+        if key == PASSWORD_FILE_KEY && !path.exists() { makes } else { why }
     });
     let parsed = text.and_then(|text| parse(&text).map_err(|bad| bad.to_string()));
     parsed.map_err(|why| AccessError::File { key, path: path.to_owned(), why })

@@ -9,25 +9,25 @@ use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use super::Access;
-use super::latest::Latest;
+use super::lru::LruMap;
 use crate::identities::{Banned, Identities};
 
 pub(super) struct Flapping {
     limits: FlappingDetect,
-    rows: Identities,
+    identities: Identities,
     hasher: RandomState,
-    latest: Mutex<Latest<Connects>>,
+    connects: Mutex<LruMap<ConnectCounter>>,
 }
 
 #[derive(Debug, Default)]
-struct Connects {
+struct ConnectCounter {
     since: Option<Instant>,
     count: u32,
 }
 
-impl Connects {
+impl ConnectCounter {
     /// Counts a connection. Returns whether it exceeds `most` connections in `window`, and then restarts the count.
-    fn note(&mut self, now: Instant, window: Duration, most: u32) -> bool {
+    fn record(&mut self, now: Instant, window: Duration, most: u32) -> bool {
         if self.since.is_none_or(|since| now.duration_since(since) >= window) {
             *self = Self { since: Some(now), count: 0 };
         }
@@ -43,7 +43,7 @@ impl Connects {
 impl Flapping {
     pub(super) fn new(limits: &FlappingDetect, rows: Option<&Identities>) -> Option<Self> {
         let rows = rows.filter(|_| limits.enable)?.clone();
-        Some(Self { limits: limits.clone(), rows, hasher: RandomState::new(), latest: Mutex::default() })
+        Some(Self { limits: limits.clone(), identities: rows, hasher: RandomState::new(), connects: Mutex::default() })
     }
 }
 
@@ -53,11 +53,11 @@ impl Access {
         let Some(flapping) = &self.0.flapping else { return false };
         let FlappingDetect { window_time, max_count, ban_time, .. } = flapping.limits;
         let number = flapping.hasher.hash_one((tenant, client_id));
-        if !flapping.latest.lock().entry(number).note(Instant::now(), window_time, max_count) {
+        if !flapping.connects.lock().entry(number).record(Instant::now(), window_time, max_count) {
             return false;
         }
         let why = format!("flapping: connected more than {max_count} times in {window_time:?}");
-        flapping.rows.ban_soon(tenant, &Banned::Client(client_id.into()), ban_time, why)
+        flapping.identities.ban_soon(tenant, &Banned::Client(client_id.into()), ban_time, why)
     }
 }
 
@@ -66,10 +66,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn one_more_than_may_come_in_a_window_is_one_too_many() {
+    fn exceeding_max_count_in_window_is_flapping() {
         let (begun, window) = (Instant::now(), Duration::from_secs(60));
-        let mut connects = Connects::default();
-        let mut note = |seconds| connects.note(begun + Duration::from_secs(seconds), window, 3);
+        let mut connects = ConnectCounter::default();
+        let mut note = |seconds| connects.record(begun + Duration::from_secs(seconds), window, 3);
         assert_eq!([0, 1, 59, 60, 61, 62].map(&mut note), [false; 6], "three, and three in the next minute");
         assert!(note(63));
         assert!(!note(64), "it is counted anew");

@@ -10,36 +10,36 @@ use argon2::{Algorithm, Argon2, Block, Params, Version};
 use base64::Engine;
 use base64::alphabet::STANDARD;
 use base64::engine::{DecodePaddingMode, GeneralPurpose, GeneralPurposeConfig};
-use foreign::Foreign;
-pub(super) use foreign::hexadecimal;
+use foreign::ForeignHash;
+pub(super) use foreign::decode_hex;
 
 /// The maximum memory for one check, in KiB. The pool uses up to `auth.hash_threads` times as much.
 const MAX_MEMORY: u32 = 1 << 20;
 const MAX_PASSES: u32 = 64;
 const MAX_LANES: u32 = 16;
 /// In bytes. A wrong password may match a shorter hash.
-const SHORTEST_HASH: usize = 16;
+const MIN_HASH_LEN: usize = 16;
 
 /// Argon2 writes no padding, but mosquitto does.
 const BASE64: GeneralPurpose = GeneralPurpose::new(
     &STANDARD,
     GeneralPurposeConfig::new().with_decode_padding_mode(DecodePaddingMode::Indifferent),
 );
-const CUT_SHORT: &str = "the hash has no salt, or is truncated";
+const TRUNCATED: &str = "the hash has no salt, or is truncated";
 
 pub(super) enum Hash {
     Argon2id { argon2: Argon2<'static>, salt: Vec<u8>, hash: Output },
-    Foreign(Foreign),
+    Foreign(ForeignHash),
 }
 
 impl Hash {
     /// Errors never contain the text, because it may be a plain-text password.
     pub(super) fn parse(text: &str) -> Result<Self, String> {
-        if text.starts_with("$argon2id$") { argon2id(text) } else { Foreign::parse(text).map(Self::Foreign) }
+        if text.starts_with("$argon2id$") { parse_argon2id(text) } else { ForeignHash::parse(text).map(Self::Foreign) }
     }
 
     /// Compares in constant time. `memory` grows to the size that the hash needs.
-    pub(super) fn fits(&self, password: &[u8], memory: &mut Vec<Block>) -> bool {
+    pub(super) fn verify(&self, password: &[u8], memory: &mut Vec<Block>) -> bool {
         match self {
             Self::Argon2id { argon2, salt, hash } => {
                 let mut computed = [0; Output::MAX_LENGTH];
@@ -48,18 +48,18 @@ impl Hash {
                 let is_computed = argon2.hash_password_into_with_memory(password, salt, computed, memory).is_ok();
                 is_computed && Output::new(computed).is_ok_and(|computed| computed == *hash)
             }
-            Self::Foreign(hash) => hash.fits(password),
+            Self::Foreign(hash) => hash.verify(password),
         }
     }
 }
 
 /// Parses `$argon2id$v=19$m=..,t=..,p=..$salt$hash`. The crate reads salts of up to 48 bytes, but mosquitto's have 64.
-fn argon2id(text: &str) -> Result<Hash, String> {
+fn parse_argon2id(text: &str) -> Result<Hash, String> {
     let unreadable = |_| "the hash has invalid argon2id parameters".to_owned();
-    let (head, hash) = text.rsplit_once('$').ok_or(CUT_SHORT)?;
-    let (head, salt) = head.rsplit_once('$').ok_or(CUT_SHORT)?;
+    let (head, hash) = text.rsplit_once('$').ok_or(TRUNCATED)?;
+    let (head, salt) = head.rsplit_once('$').ok_or(TRUNCATED)?;
     if salt.contains('=') {
-        return Err(CUT_SHORT.into());
+        return Err(TRUNCATED.into());
     }
     let head = PasswordHash::new(head).map_err(|_| "the hash has invalid argon2id parameters")?;
     if head.version != Some(Version::V0x13 as u32) {
@@ -74,7 +74,7 @@ fn argon2id(text: &str) -> Result<Hash, String> {
     let (salt, hash) = decode(salt, hash)?;
     let hash = Output::new(&hash).map_err(|_| "the hash is too long")?;
     if salt.len() < argon2::MIN_SALT_LEN {
-        return Err(CUT_SHORT.into());
+        return Err(TRUNCATED.into());
     }
     Ok(Hash::Argon2id { argon2: Argon2::new(Algorithm::Argon2id, Version::V0x13, params), salt, hash })
 }
@@ -82,6 +82,6 @@ fn argon2id(text: &str) -> Result<Hash, String> {
 pub(super) fn decode(salt: &str, hash: &str) -> Result<(Vec<u8>, Vec<u8>), String> {
     let part = |text: &str| BASE64.decode(text).ok();
     let (salt, hash) = part(salt).zip(part(hash)).ok_or("the hash contains invalid characters")?;
-    let is_whole = !salt.is_empty() && hash.len() >= SHORTEST_HASH;
-    if is_whole { Ok((salt, hash)) } else { Err(CUT_SHORT.into()) }
+    let is_whole = !salt.is_empty() && hash.len() >= MIN_HASH_LEN;
+    if is_whole { Ok((salt, hash)) } else { Err(TRUNCATED.into()) }
 }

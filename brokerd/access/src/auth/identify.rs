@@ -5,16 +5,16 @@ use std::sync::Arc;
 
 use brokerd_config::{Authenticator, Network};
 
-use super::guesses::Guesser;
 use super::hash::Hash;
-use super::recent::Tag;
-use super::verify::Memory;
-use super::{Access, Credentials, Denied, Principal, Proven, Rules, users};
-use crate::identities::id_of;
+use super::login_cache::Tag;
+use super::throttle::ThrottleKey;
+use super::verify::HashMemory;
+use super::{Access, Authenticated, Credentials, Denied, Policy, Principal, users};
+use crate::identities::secret_id;
 
 /// The result of one source. `None` means that the source does not know the client, so the next one is tried. An error
 /// ends the search: the credentials are wrong, or the source cannot check them.
-pub(super) type Answer = Result<Option<Proven>, Denied>;
+pub(super) type LoginResult = Result<Option<Authenticated>, Denied>;
 
 impl Access {
     /// Decides whether a CONNECT is accepted, and for which principal. Without an authenticator, user name and password
@@ -24,38 +24,38 @@ impl Access {
         self.identify(credentials).await.map(|proven| proven.principal)
     }
 
-    pub async fn identify(&self, given: Credentials) -> Result<Proven, Denied> {
-        let who = self.guesser(&given);
-        let is_to_pause = self.0.guesses.is_to_pause(who); // read before parallel attempts are counted
-        match self.ask_all(&given).await {
+    pub async fn identify(&self, given: Credentials) -> Result<Authenticated, Denied> {
+        let who = self.throttle_key(&given);
+        let is_to_pause = self.0.throttle.would_pause(who); // read before parallel attempts are counted
+        match self.try_sources(&given).await {
             Err(Denied::BadUserNameOrPassword) if is_to_pause => Err(Denied::Throttled),
             Err(Denied::BadUserNameOrPassword) => {
-                self.0.guesses.note(who);
+                self.0.throttle.record_refusal(who);
                 Err(Denied::BadUserNameOrPassword)
             }
             Ok(proven) => {
-                self.0.guesses.note_right(who);
+                self.0.throttle.record_success(who);
                 Ok(proven)
             }
             denied => denied,
         }
     }
 
-    async fn ask_all(&self, given: &Credentials) -> Result<Proven, Denied> {
+    async fn try_sources(&self, given: &Credentials) -> Result<Authenticated, Denied> {
         let rules = self.rules();
         if !rules.has_users() {
             return Ok(Principal::Anonymous.into());
         }
-        let asked = given.sources.as_ref().unwrap_or(&rules.logins.asked);
+        let asked = given.sources.as_ref().unwrap_or(&rules.logins.default_sources);
         let mut has_skipped = false;
         for one in asked.iter() {
             let answer = match one {
-                Authenticator::File => self.ask_file(&rules, given).await,
-                Authenticator::Identities => self.ask_table(&rules, given).await,
-                Authenticator::Certificate => self.ask_certificate(&rules, given),
-                Authenticator::Jwt => Box::pin(self.ask_jwt(&rules, given)).await,
+                Authenticator::File => self.try_password_file(&rules, given).await,
+                Authenticator::Identities => self.try_user_db(&rules, given).await,
+                Authenticator::Certificate => self.try_certificate(&rules, given),
+                Authenticator::Jwt => Box::pin(self.try_jwt(&rules, given)).await,
                 Authenticator::Http | Authenticator::Postgres | Authenticator::Mysql | Authenticator::Redis => {
-                    Box::pin(self.ask_backend(&rules, *one, given, &mut has_skipped)).await
+                    Box::pin(self.try_backend(&rules, *one, given, &mut has_skipped)).await
                 }
             };
             if let Some(proven) = answer? {
@@ -69,15 +69,15 @@ impl Access {
         refused.map_err(|denied| if has_skipped { Denied::Unavailable } else { denied })
     }
 
-    async fn ask_file(&self, rules: &Rules, given: &Credentials) -> Answer {
+    async fn try_password_file(&self, rules: &Policy, given: &Credentials) -> LoginResult {
         if !given.tenant.is_empty() {
             return Ok(None); // the password file has only users without a tenant
         }
         let known = given.username.as_ref().zip(rules.users.as_ref()).and_then(|(name, users)| users.find(name));
         let Some((name, hash)) = known else { return Ok(None) };
         let password = given.password.as_ref().ok_or(Denied::BadUserNameOrPassword)?;
-        if self.fits(given, password, hash).await? {
-            Ok(Some(Proven::by_file(name)))
+        if self.verify_password(given, password, hash).await? {
+            Ok(Some(Authenticated::file_user(name)))
         } else {
             Err(Denied::BadUserNameOrPassword)
         }
@@ -86,76 +86,84 @@ impl Access {
     /// Refuses an unknown client like one with a wrong password, and no sooner.
     async fn refuse_unknown_client(
         &self,
-        rules: &Rules,
+        rules: &Policy,
         has_hashes: bool,
         given: &Credentials,
-    ) -> Result<Proven, Denied> {
+    ) -> Result<Authenticated, Denied> {
         let Some(name) = &given.username else {
             if given.certificate.is_some() {
                 return Err(Denied::BadUserNameOrPassword); // a revoked certificate does not make its client anonymous
             }
             return if given.may_be_anonymous {
-                Ok(Proven::anonymous(&given.tenant))
+                Ok(Authenticated::anonymous(&given.tenant))
             } else {
                 Err(Denied::NotAuthorized)
             };
         };
         let password = given.password.as_ref().ok_or(Denied::BadUserNameOrPassword)?;
         // Generated secrets are cheap to check for existing users too.
-        if has_hashes && (rules.table.is_none() || id_of(password).is_none()) {
+        if has_hashes && (rules.user_db.is_none() || secret_id(password).is_none()) {
             self.check_against_decoy(rules, given, name, password).await?;
         }
         Err(Denied::BadUserNameOrPassword)
     }
 
     /// Checks a password against its hash. The client may have to wait, unless the result is cached.
-    pub(super) async fn fits(&self, given: &Credentials, password: &[u8], hash: Arc<str>) -> Result<bool, Denied> {
+    pub(super) async fn verify_password(
+        &self,
+        given: &Credentials,
+        password: &[u8],
+        hash: Arc<str>,
+    ) -> Result<bool, Denied> {
         let tag = self.0.verifier.tag("", password, &hash);
         let password: Arc<[u8]> = password.into();
-        self.look(given, tag, move |memory| Hash::parse(&hash).is_ok_and(|hash| hash.fits(&password, memory))).await
+        self.verify_throttled(given, tag, move |memory| {
+            Hash::parse(&hash).is_ok_and(|hash| hash.verify(&password, memory))
+        })
+        .await
     }
 
     /// Takes as long as checking a wrong password against a real hash. The result is cached and counted in the same
     /// way, even if the password matches the hash of the decoy user.
     pub(super) async fn check_against_decoy(
         &self,
-        rules: &Rules,
+        rules: &Policy,
         given: &Credentials,
         name: &str,
         password: &[u8],
     ) -> Result<(), Denied> {
-        let number = self.0.verifier.number(name);
-        let hash = rules.users.as_ref().map_or_else(users::nobody, |users| users.decoy(number));
+        let number = self.0.verifier.keyed_hash(name);
+        let hash = rules.users.as_ref().map_or_else(users::decoy_hash, |users| users.decoy(number));
         let tag = self.0.verifier.tag(&format!("nobody {name}"), password, &hash);
         let password: Arc<[u8]> = password.into();
-        let look = move |memory: &mut Memory| {
-            let _ = std::hint::black_box(Hash::parse(&hash).is_ok_and(|hash| hash.fits(&password, memory)));
+        let look = move |memory: &mut HashMemory| {
+            let _ = std::hint::black_box(Hash::parse(&hash).is_ok_and(|hash| hash.verify(&password, memory)));
             false
         };
-        self.look(given, tag, look).await.map(drop)
+        self.verify_throttled(given, tag, look).await.map(drop)
     }
 
-    async fn look(
+    async fn verify_throttled(
         &self,
         given: &Credentials,
         tag: Tag,
-        look: impl Fn(&mut Memory) -> bool + Clone + Send + 'static,
+        look: impl Fn(&mut HashMemory) -> bool + Clone + Send + 'static,
     ) -> Result<bool, Denied> {
-        let (verifier, guesses, who) = (&self.0.verifier, &self.0.guesses, self.guesser(given));
-        if verifier.is_wrong(&tag) {
+        let (verifier, guesses, who) = (&self.0.verifier, &self.0.throttle, self.throttle_key(given));
+        if verifier.is_known_wrong(&tag) {
             return Ok(false); // a repeated wrong password reveals nothing
         }
         let from = Network::around(given.ip.unwrap_or(Ipv4Addr::UNSPECIFIED.into()), 24);
         loop {
-            let has_turn = guesses.may_try(who).await?;
-            if verifier.is_right(&tag) {
+            let has_turn = guesses.wait_for_attempt(who).await?;
+            if verifier.is_known_correct(&tag) {
                 return Ok(true);
             }
             let (guesses, look) = (guesses.clone(), look.clone());
-            let work = move |memory: &mut Memory| {
-                let found = (!guesses.is_too_late(who, has_turn)).then(|| look(memory));
+            let work = move |memory: &mut HashMemory| {
+                let found = (!guesses.should_skip(who, has_turn)).then(|| look(memory));
                 if found == Some(false) {
-                    guesses.note_new(who);
+                    guesses.record_new_failure(who);
                 }
                 found
             };
@@ -165,13 +173,13 @@ impl Access {
         }
     }
 
-    pub(super) fn guesser(&self, given: &Credentials) -> Guesser {
-        self.0.guesses.guesser(given, given.username.as_deref().unwrap_or(&given.client_id))
+    pub(super) fn throttle_key(&self, given: &Credentials) -> ThrottleKey {
+        self.0.throttle.key(given, given.username.as_deref().unwrap_or(&given.client_id))
     }
 
     /// Whether refusals of wrong passwords are delayed, so that timing does not reveal which names exist.
     #[must_use]
     pub fn slows_guesses(&self) -> bool {
-        self.0.guesses.are_counted()
+        self.0.throttle.is_enabled()
     }
 }

@@ -3,10 +3,10 @@
 
 use std::path::Path;
 
-use brokerd_base::alarms::named;
+use brokerd_base::alarms::command_with_name;
 use brokerd_config::{Authenticator, Listener};
 
-use super::remedy::{list, of_tenant};
+use super::remedy::{format_names, with_tenant};
 use super::{Access, Remedy, command};
 use crate::identities::{self, Row};
 
@@ -30,25 +30,24 @@ impl Access {
         let has_external = (asks(Authenticator::Jwt) && rules.logins.jwt.is_some())
             || sources.iter().filter_map(|it| it.backend()).any(|kind| rules.logins.backend(kind).is_some());
         let table =
-            rules.table.as_ref().filter(|_| asks(Authenticator::Identities) || asks(Authenticator::Certificate));
-        let row = |name: &str| table?.rows.identity(&identities::known_as(tenant, name));
+            rules.user_db.as_ref().filter(|_| asks(Authenticator::Identities) || asks(Authenticator::Certificate));
+        let row = |name: &str| table?.rows.identity(&identities::full_name(tenant, name));
         let by_name = user.and_then(|user| Some((user, row(user)?)));
         let is_its_own = |row: &Row| row.about.as_ref().is_some_and(|about| *about.client_ids == [client_id]);
         let known = by_name.or_else(|| Some((client_id, row(client_id).filter(is_its_own)?)));
         match (user, known) {
             (Some(user), _) if has_file && rules.is_in_file(user) => {
-                self.password_file("Give the client its password", user)
+                self.password_file_remedy("Give the client its password", user)
             }
-            (_, Some((name, row))) => of_known_user(tenant, name, &row, client_id, has_external),
+            (_, Some((name, row))) => known_user_remedy(tenant, name, &row, client_id, has_external),
             _ if has_external => Remedy::new(
                 "Give the client a valid token or password: `auth.jwt`, `auth.http` or a database checks it. Do not add a user of \
                  this name here, because it would be checked instead.",
-                trace(user, client_id),
+                trace_command(user, client_id),
             ),
-            _ if table.is_some() => of_unknown_user(tenant, user, asks(Authenticator::Identities)),
-            _ if has_file => {
-                self.password_file("Give the client an existing user name and its password", user.unwrap_or("NAME"))
-            }
+            _ if table.is_some() => unknown_user_remedy(tenant, user, asks(Authenticator::Identities)),
+            _ if has_file => self
+                .password_file_remedy("Give the client an existing user name and its password", user.unwrap_or("NAME")),
             _ => Remedy::new(
                 "No source of its listener can know this client: check `sources`.",
                 "brokerctl conf show listeners",
@@ -56,11 +55,14 @@ impl Access {
         }
     }
 
-    fn password_file(&self, what: &str, user: &str) -> Remedy {
+    fn password_file_remedy(&self, what: &str, user: &str) -> Remedy {
         let rules = self.rules();
         let path = rules.logins.files.passwords().map(Path::to_string_lossy).unwrap_or_default();
-        let passwd =
-            named(&named("brokerctl passwd", &path, "brokerctl passwd FILE"), user, "brokerctl passwd FILE NAME");
+        let passwd = command_with_name(
+            &command_with_name("brokerctl passwd", &path, "brokerctl passwd FILE"),
+            user,
+            "brokerctl passwd FILE NAME",
+        );
         let what = format!(
             "{what}, or set a new one with `{passwd}` and reload `auth.password_file`. Clients with the old password \
              of this user are then refused."
@@ -69,28 +71,28 @@ impl Access {
     }
 }
 
-fn trace(user: Option<&str>, client_id: &str) -> String {
+fn trace_command(user: Option<&str>, client_id: &str) -> String {
     let (words, name) = user.map_or(("brokerctl trace client", client_id), |user| ("brokerctl trace user", user));
-    named(words, name, "brokerctl clients list")
+    command_with_name(words, name, "brokerctl clients list")
 }
 
-fn of_unknown_user(tenant: &str, user: Option<&str>, takes_secrets: bool) -> Remedy {
+fn unknown_user_remedy(tenant: &str, user: Option<&str>, takes_secrets: bool) -> Remedy {
     let add = if takes_secrets { "brokerctl users add" } else { "brokerctl users add --certificate FILE" };
     match user {
         Some(user) => {
             Remedy::new("This user does not exist. If the client is yours, add it.", command(add, tenant, user))
         }
         None if takes_secrets => {
-            Remedy::new("Give each client a user name and a secret.", of_tenant(add, tenant) + " NAME")
+            Remedy::new("Give each client a user name and a secret.", with_tenant(add, tenant) + " NAME")
         }
         None => Remedy::new(
             "No enabled user has a valid credential for its certificate. If the client is new, add a user.",
-            of_tenant(add, tenant) + " NAME",
+            with_tenant(add, tenant) + " NAME",
         ),
     }
 }
 
-fn of_known_user(tenant: &str, user: &str, row: &Row, client_id: &str, has_external: bool) -> Remedy {
+fn known_user_remedy(tenant: &str, user: &str, row: &Row, client_id: &str, has_external: bool) -> Remedy {
     let show = command("brokerctl users show", tenant, user);
     if identities::is_disabled(row) {
         let what = "The user is disabled. If it is meant to connect again, enable it.";
@@ -101,7 +103,7 @@ fn of_known_user(tenant: &str, user: &str, row: &Row, client_id: &str, has_exter
         let what = format!(
             "The user is limited to the client id {}: change the client. Or run `brokerctl users edit` with \
              `--client-id` for each id, because ids that you leave out are refused from then on.",
-            list(ids)
+            format_names(ids)
         );
         return Remedy::new(what, show);
     }

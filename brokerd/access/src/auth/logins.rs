@@ -5,51 +5,51 @@ use std::sync::{Arc, OnceLock};
 
 use brokerd_config::{self as config, Authenticator, BackendKind};
 
-use super::context::IsRevoked;
-use super::external_auth::Statement;
-use super::file::BadFiles;
+use super::auth_files::AuthFiles;
+use super::context::RevocationCheck;
+use super::external_auth::ExternalLogin;
+use super::file::OnBadFile;
 use super::jwt::{Jwt, KeyFiles};
-use super::login::Login;
-use super::sources::Sources;
-use super::{Access, AccessError, Loaded, Rules};
+use super::login::LoginBackend;
+use super::{Access, AccessError, Loaded, Policy};
 
 #[derive(Default)]
-pub(super) struct Logins {
+pub(super) struct LoginSources {
     config: config::Auth,
-    pub(super) files: Sources,
+    pub(super) files: AuthFiles,
     /// The sources to try if a listener names none.
-    pub(super) asked: Arc<[Authenticator]>,
+    pub(super) default_sources: Arc<[Authenticator]>,
     pub(super) jwt: Option<Arc<Jwt>>,
-    pub(super) backends: Vec<Arc<Login>>,
+    pub(super) backends: Vec<Arc<LoginBackend>>,
     /// Whether the program has added mechanisms, which know their users themselves.
     pub(super) has_mechanisms: bool,
-    pub(super) is_revoked: Arc<OnceLock<IsRevoked>>,
+    pub(super) is_revoked: Arc<OnceLock<RevocationCheck>>,
 }
 
-impl std::fmt::Debug for Logins {
+impl std::fmt::Debug for LoginSources {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("Logins").field("asked", &self.asked).finish_non_exhaustive()
+        f.debug_struct("Logins").field("asked", &self.default_sources).finish_non_exhaustive()
     }
 }
 
-impl Logins {
+impl LoginSources {
     pub(super) fn none(has_mechanisms: bool) -> Self {
         Self { has_mechanisms, ..Self::default() }
     }
 
-    pub(super) fn backend(&self, kind: BackendKind) -> Option<&Arc<Login>> {
+    pub(super) fn backend(&self, kind: BackendKind) -> Option<&Arc<LoginBackend>> {
         self.backends.iter().find(|login| login.settings.backend.kind == kind)
     }
 
     /// Whether the kind of source that accepted this login is still configured.
-    pub(super) fn has_source_of(&self, statement: &Statement) -> bool {
+    pub(super) fn has_source_of(&self, statement: &ExternalLogin) -> bool {
         statement.backend.map_or(self.jwt.is_some(), |kind| self.backend(kind).is_some())
     }
 }
 
-impl Rules {
+impl Policy {
     /// Reads all files of `config`. An unchanged source keeps its connections and caches, which bridge an outage.
-    pub(super) fn read(&self, config: &config::Auth, bad: &mut BadFiles) -> Result<NewRules, AccessError> {
+    pub(super) fn read(&self, config: &config::Auth, bad: &mut OnBadFile) -> Result<NewPolicy, AccessError> {
         self.read_sources(config, bad, |files, bad| files.reload(self, bad))
     }
 
@@ -57,39 +57,48 @@ impl Rules {
     fn read_sources(
         &self,
         config: &config::Auth,
-        bad: &mut BadFiles,
-        read_files: impl FnOnce(&Sources, &mut BadFiles) -> Result<Self, AccessError>,
-    ) -> Result<NewRules, AccessError> {
+        bad: &mut OnBadFile,
+        read_files: impl FnOnce(&AuthFiles, &mut OnBadFile) -> Result<Self, AccessError>,
+    ) -> Result<NewPolicy, AccessError> {
         let former = &self.logins;
         let (jwt, keys) = match (&former.jwt, &config.jwt) {
             (Some(jwt), _) if config.jwt == former.config.jwt => {
-                (Some(jwt.clone()), bad.or_former(jwt.read_files(), Some(KeyFiles::default()))?)
+                (Some(jwt.clone()), bad.or_previous(jwt.read_files(), Some(KeyFiles::default()))?)
             }
             (_, new) => (new.as_ref().map(Jwt::load).transpose()?.map(Arc::new), KeyFiles::default()),
         };
         let backends = config.logins().map(|it| {
             let former = former.backend(it.backend.kind);
-            bad.or_former(Login::load(it, config.cache_size, former), former.cloned())
+            bad.or_previous(LoginBackend::load(it, config.cache_size, former), former.cloned())
         });
         let backends = backends.collect::<Result<Vec<_>, _>>()?;
         let permissions = self.permissions.read(config, bad)?;
         let (has_mechanisms, has_outsiders) = (former.has_mechanisms, jwt.is_some() || !backends.is_empty());
-        let files = Sources::of(config, has_mechanisms);
+        let files = AuthFiles::new(config, has_mechanisms);
         let mut of_files = read_files(&files, bad)?;
         // With other sources configured, the ACL file may always have been empty.
-        let is_only_source = self.table.is_none() && !files.has_other_permissions;
+        let is_only_source = self.user_db.is_none() && !files.has_other_permissions;
         let is_missed = is_only_source || self.has_lost_acl || self.loaded().rules > 0;
         of_files.has_lost_acl = is_missed && of_files.acl.as_ref().is_some_and(|acl| acl.is_blank);
-        let logins = Logins {
+        let logins = LoginSources {
             config: config.clone(),
             files,
-            asked: config.asked(),
+            default_sources: config.asked(),
             jwt,
             backends,
             has_mechanisms,
             is_revoked: former.is_revoked.clone(),
         };
-        Ok(NewRules { rules: Self { table: self.table.clone(), has_outsiders, logins, permissions, ..of_files }, keys })
+        Ok(NewPolicy {
+            policy: Self {
+                user_db: self.user_db.clone(),
+                has_external_logins: has_outsiders,
+                logins,
+                permissions,
+                ..of_files
+            },
+            keys,
+        })
     }
 
     /// Whether a login can need [`super::Credentials::connection`].
@@ -100,16 +109,16 @@ impl Rules {
 }
 
 /// Users, rules and login sources that are loaded, but not in force yet.
-pub struct NewRules {
-    rules: Rules,
+pub struct NewPolicy {
+    policy: Policy,
     keys: KeyFiles,
 }
 
-impl NewRules {
-    pub(super) fn finish(self) -> Arc<Rules> {
-        let Self { rules, keys } = self;
+impl NewPolicy {
+    pub(super) fn finish(self) -> Arc<Policy> {
+        let Self { policy: rules, keys } = self;
         if let Some(jwt) = &rules.logins.jwt {
-            jwt.take(keys);
+            jwt.install(keys);
         }
         rules.logins.files.warnings(&rules).iter().for_each(|warning| tracing::warn!("{warning}"));
         Arc::new(rules)
@@ -118,16 +127,16 @@ impl NewRules {
 
 impl Access {
     /// Loads the sources and files of a changed configuration, and changes nothing. Blocks on the disk.
-    pub fn prepare(&self, config: &config::Auth) -> Result<NewRules, AccessError> {
-        self.rules().read(config, &mut BadFiles::Fail)
+    pub fn prepare(&self, config: &config::Auth) -> Result<NewPolicy, AccessError> {
+        self.rules().read(config, &mut OnBadFile::Fail)
     }
 
     /// Puts the rules in force. Afterwards the workers must take them and check their clients: `Workers::review` does
     /// this. The caller must not let another reload run between [`Self::prepare`] and this.
-    pub fn commit(&self, new: NewRules) -> Loaded {
+    pub fn commit(&self, new: NewPolicy) -> Loaded {
         let rules = new.finish();
         let loaded = rules.loaded();
-        let former = std::mem::replace(&mut *self.0.rules.write(), rules);
+        let former = std::mem::replace(&mut *self.0.policy.write(), rules);
         drop(former); // after the lock is released, because freeing many users takes a while
         loaded
     }
@@ -137,19 +146,19 @@ impl Access {
     pub fn reload(&self) -> Result<Loaded, AccessError> {
         let _one_at_a_time = self.0.reloading.lock();
         self.rules().permissions.backends().for_each(|backend| backend.invalidate());
-        let (former, mut bad) = (self.rules(), BadFiles::Skip(None));
+        let (former, mut bad) = (self.rules(), OnBadFile::Skip(None));
         let loaded = self.commit(former.read(&former.logins.config, &mut bad)?);
-        if let BadFiles::Skip(Some(error)) = bad { Err(error) } else { Ok(loaded) }
+        if let OnBadFile::Skip(Some(error)) = bad { Err(error) } else { Ok(loaded) }
     }
 
     /// Like [`Self::reload`], but only for the files of backends and tokens. Users and rules may be half edited.
     #[doc(hidden)]
     pub fn reload_secrets(&self) -> Result<(), AccessError> {
         let _one_at_a_time = self.0.reloading.lock();
-        let (former, mut bad) = (self.rules(), BadFiles::Skip(None));
+        let (former, mut bad) = (self.rules(), OnBadFile::Skip(None));
         let (users, acl, has_presence) = (former.users.clone(), former.acl.clone(), former.has_presence);
-        let unchanged = Rules { users, acl, has_presence, ..Rules::default() };
+        let unchanged = Policy { users, acl, has_presence, ..Policy::default() };
         self.commit(former.read_sources(&former.logins.config, &mut bad, |_, _| Ok(unchanged))?);
-        if let BadFiles::Skip(Some(error)) = bad { Err(error) } else { Ok(()) }
+        if let OnBadFile::Skip(Some(error)) = bad { Err(error) } else { Ok(()) }
     }
 }

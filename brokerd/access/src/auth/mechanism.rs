@@ -5,7 +5,7 @@ use std::pin::Pin;
 
 use brokerd_config::Authenticator;
 
-use super::{Credentials, Denied, Principal, Proven};
+use super::{Authenticated, Credentials, Denied, Principal};
 
 pub trait Mechanism: Send + Sync {
     /// The Authentication Method in CONNECT.
@@ -48,7 +48,7 @@ pub enum Step {
     },
     /// Like `Success`, for a user of the built-in user database, with its login record.
     Proven {
-        proven: Proven,
+        proven: Authenticated,
         /// The last data for the client.
         data: Option<Box<[u8]>>,
     },

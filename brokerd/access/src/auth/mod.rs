@@ -5,44 +5,44 @@
 //! node does not know how that was determined.
 
 mod acl;
+mod auth_files;
 mod authorize;
 mod backend;
 mod bans;
+mod cache_file;
 mod certificate;
-mod claimed;
-mod clients;
+mod client_rules;
 mod context;
 mod credentials;
 mod deprecated;
 mod explain;
 mod external_auth;
+mod fair_queue;
 mod file;
 mod flapping;
 #[doc(hidden)]
 pub mod fuzz;
-mod guesses;
 mod hash;
 mod identify;
 mod jwt;
-mod kept;
-mod latest;
 mod login;
+mod login_acl;
+mod login_cache;
 mod login_remedy;
 mod logins;
+mod lru;
 mod mechanism;
 mod permissions;
 mod pool;
 mod probe;
-mod recent;
 mod recheck;
 mod remedy;
-mod rights;
 mod scram;
-mod sources;
+mod source_error;
 mod stored_login;
-mod table;
-mod trouble;
-mod turns;
+mod throttle;
+mod user_db;
+mod user_permissions;
 mod users;
 mod verify;
 
@@ -51,35 +51,35 @@ use std::path::Path;
 use std::sync::Arc;
 
 use acl::Acl;
+use auth_files::AuthFiles;
 pub use authorize::{Check, Verdict};
 use brokerd_base::http_client;
 use brokerd_config as config;
-pub use clients::check_client_id;
+pub use client_rules::check_client_id;
 pub use credentials::{Connection, Credentials};
-pub use explain::{Deciding, Explained};
-use external_auth::Ends;
+pub use explain::{AuthzExplanation, DecidingRule};
+use external_auth::LoginExpiries;
 pub use file::AccessError;
-use file::BadFiles;
+use file::OnBadFile;
 use flapping::Flapping;
-use guesses::Guesses;
 use jwt::Jwt;
-use login::Login;
-use logins::Logins;
-pub use logins::NewRules;
+use login::LoginBackend;
+use logins::LoginSources;
+pub use logins::NewPolicy;
 pub use mechanism::{Conversation, Mechanism, Step};
 use mqtt::ReasonCode;
 use parking_lot::{Mutex, RwLock};
-use permissions::Permissions;
-pub use permissions::{Answers, Decisions, Known, Question};
+use permissions::AuthzSources;
+pub use permissions::{AuthzQuery, CacheView, DecisionCache, QueryResults};
 pub use recheck::Recheck;
 pub use remedy::{Remedy, command};
 use rustls::ClientConfig;
 use scram::Scram;
-pub use scram::{scram_check, scram_salt};
-use sources::Sources;
-use table::{By, Proof, Table};
-pub use table::{Proven, Standing};
-pub use trouble::Silent;
+pub use scram::{scram_salt, scram_verifier};
+pub use source_error::FailingSource;
+use throttle::Throttle;
+pub use user_db::{Authenticated, LoginStatus};
+use user_db::{LoginOrigin, LoginRecord, UserDb};
 use users::Users;
 use verify::Verifier;
 
@@ -107,18 +107,18 @@ pub enum Principal {
 }
 
 /// No client can have this name, because a user name contains no NUL, and a tenant's name is not empty.
-const BRIDGE: &str = "\0bridge";
+const BRIDGE_USER: &str = "\0bridge";
 
 impl Principal {
     /// The bridges of this broker, which may do everything that their configuration says.
     #[must_use]
     pub fn bridge() -> Self {
-        Self::User(BRIDGE.into())
+        Self::User(BRIDGE_USER.into())
     }
 
     #[must_use]
     pub fn is_bridge(&self) -> bool {
-        self.full_name() == Some(BRIDGE)
+        self.full_name() == Some(BRIDGE_USER)
     }
 
     /// The user name, without its tenant.
@@ -126,7 +126,7 @@ impl Principal {
     pub fn name(&self) -> Option<&str> {
         match self {
             Self::Anonymous => None,
-            Self::User(name) => Some(identities::plain(name)),
+            Self::User(name) => Some(identities::plain_name(name)),
         }
     }
 
@@ -142,7 +142,7 @@ pub struct Identity {
     /// Stored as IPv6, which saves one byte.
     ip: Ipv6Addr,
     /// How the client authenticated, on its last connection to this node.
-    proof: Option<Arc<Proof>>,
+    login: Option<Arc<LoginRecord>>,
 }
 
 impl Identity {
@@ -152,12 +152,12 @@ impl Identity {
             IpAddr::V4(ip) => ip.to_ipv6_mapped(),
             IpAddr::V6(ip) => ip,
         };
-        Self { principal, ip, proof: None }
+        Self { principal, ip, login: None }
     }
 
     #[must_use]
-    pub fn proven(proven: Proven, ip: IpAddr) -> Self {
-        Self { proof: Some(proven.proof), ..Self::new(proven.principal, ip) }
+    pub fn proven(proven: Authenticated, ip: IpAddr) -> Self {
+        Self { login: Some(proven.login), ..Self::new(proven.principal, ip) }
     }
 
     /// Empty for a client without a tenant.
@@ -165,22 +165,22 @@ impl Identity {
     pub fn tenant(&self) -> &str {
         match &self.principal {
             Principal::User(name) => name.split_once('\0').map_or("", |(tenant, _)| tenant),
-            Principal::Anonymous => self.proof.as_ref().map_or("", |proof| &proof.tenant),
+            Principal::Anonymous => self.login.as_ref().map_or("", |proof| &proof.tenant),
         }
     }
 
     /// Whether this node has accepted the client for a token or by a backend.
     #[must_use]
     pub fn is_external(&self) -> bool {
-        self.statement().is_some()
+        self.external_login().is_some()
     }
 
-    fn statement(&self) -> Option<&external_auth::Statement> {
-        self.proof.as_ref()?.statement.as_ref()
+    fn external_login(&self) -> Option<&external_auth::ExternalLogin> {
+        self.login.as_ref()?.external.as_ref()
     }
 
-    fn by(&self) -> By {
-        self.proof.as_ref().map_or(By::UNKNOWN, |proof| proof.by)
+    fn origin(&self) -> LoginOrigin {
+        self.login.as_ref().map_or(LoginOrigin::UNKNOWN, |proof| proof.origin)
     }
 
     /// The address of the current or last connection. An IPv4 address is returned as such, even if it arrived as IPv6.
@@ -227,7 +227,7 @@ impl Denied {
 
 /// The users and rules, replaced as a whole at each reload.
 #[derive(Debug, Default)]
-pub struct Rules {
+pub struct Policy {
     /// `None` without a password file.
     users: Option<Arc<Users>>,
     /// `None` without an ACL file.
@@ -235,13 +235,13 @@ pub struct Rules {
     /// Whether the ACL file is empty, probably by accident.
     has_lost_acl: bool,
     /// Users who are not in the password file; `None` without `auth.identities`.
-    table: Option<Table>,
+    user_db: Option<UserDb>,
     /// Whether external sources can name users, so that a name unknown here may still exist.
-    has_outsiders: bool,
+    has_external_logins: bool,
     /// Whether only nodes publish below `$presence`.
     has_presence: bool,
-    logins: Logins,
-    permissions: Permissions,
+    logins: LoginSources,
+    permissions: AuthzSources,
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -250,40 +250,44 @@ pub struct Loaded {
     pub rules: usize,
 }
 
-impl Rules {
+impl Policy {
     fn loaded(&self) -> Loaded {
         Loaded { users: self.users.as_deref().map_or(0, Users::len), rules: self.acl.as_deref().map_or(0, Acl::len) }
     }
 
     fn is_in_file(&self, name: &str) -> bool {
-        self.users.as_ref().is_some_and(|users| users.has(name))
+        self.users.as_ref().is_some_and(|users| users.contains(name))
     }
 
-    fn is_here(&self, name: &str) -> bool {
-        self.is_in_file(name) || self.table.as_ref().is_some_and(|table| table.rows.identity(name).is_some())
+    fn is_local_user(&self, name: &str) -> bool {
+        self.is_in_file(name) || self.user_db.as_ref().is_some_and(|table| table.rows.identity(name).is_some())
     }
 
     /// Gives a connected client its current permissions.
     pub fn renew(&self, identity: &mut Identity) {
-        let (Some(table), Some(proof)) = (&self.table, &identity.proof) else { return };
-        let rights = match &proof.statement {
-            Some(statement) => table.rights_of(&identities::known_as(identity.tenant(), ""), &statement.groups),
-            None if proof.by.is_of_table() => table.rights(identity.principal.full_name().unwrap_or_default()),
+        let (Some(table), Some(proof)) = (&self.user_db, &identity.login) else { return };
+        let rights = match &proof.external {
+            Some(statement) => {
+                table.group_permissions(&identities::full_name(identity.tenant(), ""), &statement.groups)
+            }
+            None if proof.origin.is_user_db() => {
+                table.user_permissions(identity.principal.full_name().unwrap_or_default())
+            }
             None => return,
         };
-        identity.proof = Some(Arc::new(Proof { rights, ..Proof::clone(proof) }));
+        identity.login = Some(Arc::new(LoginRecord { permissions: rights, ..LoginRecord::clone(proof) }));
     }
 
     #[must_use]
     pub const fn has_users(&self) -> bool {
-        self.users.is_some() || self.table.is_some() || self.has_outsiders
+        self.users.is_some() || self.user_db.is_some() || self.has_external_logins
     }
 
     /// Whether a client is anonymous, although its listener requires a login. Only a reload can cause that.
     #[must_use]
     pub fn needs_login(&self, identity: &Identity, allows_anonymous: bool) -> bool {
         identity.principal == Principal::Anonymous
-            && identity.statement().is_none()
+            && identity.external_login().is_none()
             && !allows_anonymous
             && self.has_users()
     }
@@ -296,71 +300,71 @@ impl Rules {
         if principal.is_bridge() {
             return true;
         }
-        match self.table.as_ref().and_then(|table| table.rows.identity(name)) {
+        match self.user_db.as_ref().and_then(|table| table.rows.identity(name)) {
             Some(row) => self.is_in_file(name) || !identities::is_disabled(&row),
-            None => self.is_in_file(name) || self.has_outsiders || self.users.is_none() && self.table.is_none(),
+            None => self.is_in_file(name) || self.has_external_logins || self.users.is_none() && self.user_db.is_none(),
         }
     }
 
     #[must_use]
-    pub fn standing(&self, client_id: &str, identity: &Identity) -> Standing {
+    pub fn standing(&self, client_id: &str, identity: &Identity) -> LoginStatus {
         if identity.principal.is_bridge() {
-            return Standing::Stands;
+            return LoginStatus::Stands;
         }
-        match self.standing_of_user(client_id, identity) {
-            Standing::Stands if self.is_banned(client_id, identity) => Standing::Closed,
+        match self.user_status(client_id, identity) {
+            LoginStatus::Stands if self.is_banned(client_id, identity) => LoginStatus::Closed,
             standing => standing,
         }
     }
 
-    fn standing_of_user(&self, client_id: &str, identity: &Identity) -> Standing {
-        if let Some(statement) = identity.statement() {
+    fn user_status(&self, client_id: &str, identity: &Identity) -> LoginStatus {
+        if let Some(statement) = identity.external_login() {
             let name = identity.principal.full_name().unwrap_or_default();
             // A user who is disabled in the user database is refused, whatever the token or service says.
-            let row = self.table.as_ref().and_then(|table| table.rows.identity(name));
+            let row = self.user_db.as_ref().and_then(|table| table.rows.identity(name));
             let is_disabled = row.is_some_and(|row| identities::is_disabled(&row));
-            let is_taken = statement.holds()
+            let is_taken = statement.is_unexpired()
                 && self.logins.has_source_of(statement)
                 && !is_disabled
-                && !self.is_void(name, statement);
-            return if is_taken { Standing::Stands } else { Standing::Closed };
+                && !self.is_token_revoked(name, statement);
+            return if is_taken { LoginStatus::Stands } else { LoginStatus::Closed };
         }
-        let Principal::User(name) = &identity.principal else { return Standing::Stands };
-        if self.has_outsiders && !identity.by().is_of_table() && !self.is_here(name) {
+        let Principal::User(name) = &identity.principal else { return LoginStatus::Stands };
+        if self.has_external_logins && !identity.origin().is_user_db() && !self.is_local_user(name) {
             // An external source may know this user. A user removed from the password file can return through that
             // source, and resume its session.
-            let is_of_mechanism = self.logins.has_mechanisms && self.users.is_none() && self.table.is_none();
-            return if identity.proof.is_none() || is_of_mechanism { Standing::Stands } else { Standing::Closed };
+            let is_of_mechanism = self.logins.has_mechanisms && self.users.is_none() && self.user_db.is_none();
+            return if identity.login.is_none() || is_of_mechanism { LoginStatus::Stands } else { LoginStatus::Closed };
         }
-        match &self.table {
-            _ if self.is_of_empty_file(identity) => Standing::Closed,
-            Some(table) if identity.by().is_of_table() || !self.is_in_file(name) => {
-                table.standing(client_id, name, identity.by())
+        match &self.user_db {
+            _ if self.may_be_in_emptied_file(identity) => LoginStatus::Closed,
+            Some(table) if identity.origin().is_user_db() || !self.is_in_file(name) => {
+                table.login_status(client_id, name, identity.origin())
             }
-            _ if self.knows(&identity.principal) => Standing::Stands,
-            _ => Standing::Gone,
+            _ if self.knows(&identity.principal) => LoginStatus::Stands,
+            _ => LoginStatus::Gone,
         }
     }
 
     /// Whether a user may be unknown only because the password file is empty for a moment.
-    fn is_of_empty_file(&self, identity: &Identity) -> bool {
+    fn may_be_in_emptied_file(&self, identity: &Identity) -> bool {
         self.users.as_ref().is_some_and(|users| users.len() == 0)
-            && (!self.has_outsiders || identity.by() == By::OTHERWISE)
-            && !identity.by().is_of_table()
+            && (!self.has_external_logins || identity.origin() == LoginOrigin::LOCAL)
+            && !identity.origin().is_user_db()
             && !identity.principal.is_bridge()
-            && identity.principal.full_name().is_some_and(|name| !self.is_here(name))
+            && identity.principal.full_name().is_some_and(|name| !self.is_local_user(name))
     }
 
     /// Whether a session belongs to a deleted built-in user, even if a new user has the same name.
     #[must_use]
     pub fn is_of_former(&self, client_id: &str, identity: &Identity) -> bool {
-        self.table.is_some() && self.standing(client_id, identity) == Standing::Gone
+        self.user_db.is_some() && self.standing(client_id, identity) == LoginStatus::Gone
     }
 
     /// Whether [`Self::authorize`] can refuse any subscriber at all.
     #[must_use]
     pub const fn restricts_subscribers(&self) -> bool {
-        self.acl.is_some() || self.table.is_some() || self.has_outsiders || self.permissions.restricts
+        self.acl.is_some() || self.user_db.is_some() || self.has_external_logins || self.permissions.restricts
     }
 }
 
@@ -369,13 +373,13 @@ impl Rules {
 pub struct Access(Arc<Shared>);
 
 struct Shared {
-    rules: RwLock<Arc<Rules>>,
+    policy: RwLock<Arc<Policy>>,
     verifier: Verifier,
     mechanisms: Vec<Arc<dyn Mechanism>>,
-    guesses: Guesses,
+    throttle: Throttle,
     /// `None` if flapping clients are not banned.
     flapping: Option<Flapping>,
-    ends: Ends,
+    expiries: LoginExpiries,
     /// Allows one reload at a time, so that the files read last are in force.
     reloading: Mutex<()>,
 }
@@ -384,14 +388,14 @@ impl Access {
     #[must_use]
     pub fn problems(config: &config::Auth) -> Vec<AccessError> {
         let jwt = config.jwt.as_ref().and_then(|jwt| Jwt::load(jwt).err());
-        let logins = config.logins().filter_map(|login| Login::load(login, 0, None).err());
-        let permissions = Permissions::default().read(config, &mut BadFiles::Fail).err();
-        Sources::of(config, false).problems().into_iter().chain(jwt).chain(logins).chain(permissions).collect()
+        let logins = config.logins().filter_map(|login| LoginBackend::load(login, 0, None).err());
+        let permissions = AuthzSources::default().read(config, &mut OnBadFile::Fail).err();
+        AuthFiles::new(config, false).problems().into_iter().chain(jwt).chain(logins).chain(permissions).collect()
     }
 
     #[must_use]
     pub fn warnings(config: &config::Auth) -> Vec<String> {
-        let sources = Sources::of(config, false);
+        let sources = AuthFiles::new(config, false);
         sources.load().map_or_else(|_| Vec::new(), |rules| sources.warnings(&rules))
     }
 
@@ -417,33 +421,34 @@ impl Access {
         directory: Option<&Path>,
     ) -> Result<Self, AccessError> {
         let flapping = Flapping::new(&config.flapping_detect, table.as_ref());
-        let table = table.map(Table::new);
-        let rules = Rules { table: table.clone(), logins: Logins::none(!mechanisms.is_empty()), ..Rules::default() };
-        let rules = rules.read(config, &mut BadFiles::Fail)?.finish();
-        let guesses = Guesses::new(config.identities || config.throttle_failures);
+        let table = table.map(UserDb::new);
+        let rules =
+            Policy { user_db: table.clone(), logins: LoginSources::none(!mechanisms.is_empty()), ..Policy::default() };
+        let rules = rules.read(config, &mut OnBadFile::Fail)?.finish();
+        let guesses = Throttle::new(config.identities || config.throttle_failures);
         let scram = table.map(|table| Arc::new(Scram(table, guesses.clone())) as Arc<dyn Mechanism>);
         mechanisms.extend(scram);
         Ok(Self(Arc::new(Shared {
-            rules: RwLock::new(rules),
+            policy: RwLock::new(rules),
             verifier: Verifier::new(config.hash_threads, config.hash_queue, config.cache_size, directory)
                 .ok_or(AccessError::NoRandomness)?,
             mechanisms,
-            guesses,
+            throttle: guesses,
             flapping,
-            ends: Ends::default(),
+            expiries: LoginExpiries::default(),
             reloading: Mutex::new(()),
         })))
     }
 
     /// Keeps the cache of correct passwords readable for the next process. Call this every minute.
     pub fn hold_on(&self) {
-        self.0.verifier.hold_on();
+        self.0.verifier.renew_key();
     }
 
     /// The current policy. Workers keep a copy, so that no message takes the lock.
     #[must_use]
-    pub fn rules(&self) -> Arc<Rules> {
-        self.0.rules.read().clone()
+    pub fn rules(&self) -> Arc<Policy> {
+        self.0.policy.read().clone()
     }
 
     #[must_use]
@@ -452,7 +457,7 @@ impl Access {
     }
 }
 
-fn trust(url: &config::Url, key: &'static str, path: &Path) -> Result<Option<Arc<ClientConfig>>, AccessError> {
+fn tls_config(url: &config::Url, key: &'static str, path: &Path) -> Result<Option<Arc<ClientConfig>>, AccessError> {
     let wrong = |why| AccessError::File { key, path: path.to_owned(), why };
     url.base.starts_with("https").then(|| http_client::trust(path, None).map_err(wrong)).transpose()
 }
@@ -464,9 +469,9 @@ pub fn check_hash(text: &str) -> Result<(), String> {
 
 /// Verifies a password, as slowly as for a client. Without a hash, it returns false after the same time.
 #[must_use]
-pub fn fits_hash(password: &[u8], hash: Option<&str>) -> bool {
-    let (is_known, decoy) = (hash.is_some(), users::nobody());
-    let fits = hash::Hash::parse(hash.unwrap_or(&decoy)).is_ok_and(|hash| hash.fits(password, &mut Vec::new()));
+pub fn verify_password_hash(password: &[u8], hash: Option<&str>) -> bool {
+    let (is_known, decoy) = (hash.is_some(), users::decoy_hash());
+    let fits = hash::Hash::parse(hash.unwrap_or(&decoy)).is_ok_and(|hash| hash.verify(password, &mut Vec::new()));
     fits && is_known
 }
 
@@ -478,7 +483,7 @@ pub fn check_rules(lines: &[String]) -> Result<(), String> {
 /// The words of a rule without their quotes; empty if the line is not a rule.
 #[must_use]
 pub fn rule_words(line: &str) -> Vec<String> {
-    acl::words(line)
+    acl::split_words(line)
 }
 
 #[must_use]

@@ -10,13 +10,13 @@ use super::Denied;
 pub(super) struct Pool {
     permits: Arc<Semaphore>,
     waiting: AtomicUsize,
-    most_waiting: usize,
+    max_waiting: usize,
 }
 
 /// A waiting task. It is counted until dropped, even if its connection gives up.
-struct Place<'a>(&'a AtomicUsize);
+struct WaitGuard<'a>(&'a AtomicUsize);
 
-impl Drop for Place<'_> {
+impl Drop for WaitGuard<'_> {
     fn drop(&mut self) {
         self.0.fetch_sub(1, Ordering::AcqRel);
     }
@@ -24,16 +24,16 @@ impl Drop for Place<'_> {
 
 impl Pool {
     pub(super) fn new(places: usize, most_waiting: usize) -> Self {
-        Self { permits: Arc::new(Semaphore::new(places)), waiting: AtomicUsize::new(0), most_waiting }
+        Self { permits: Arc::new(Semaphore::new(places)), waiting: AtomicUsize::new(0), max_waiting: most_waiting }
     }
 
     pub(super) async fn permit(&self) -> Result<OwnedSemaphorePermit, Denied> {
         if let Ok(permit) = self.permits.clone().try_acquire_owned() {
             return Ok(permit);
         }
-        let is_room = |waiting| (waiting < self.most_waiting).then_some(waiting + 1);
+        let is_room = |waiting| (waiting < self.max_waiting).then_some(waiting + 1);
         self.waiting.fetch_update(Ordering::AcqRel, Ordering::Acquire, is_room).map_err(|_| Denied::Busy)?;
-        let _place = Place(&self.waiting);
+        let _place = WaitGuard(&self.waiting);
         self.permits.clone().acquire_owned().await.map_err(|_| Denied::Busy)
     }
 }

@@ -8,19 +8,19 @@ use brokerd_config::{Keys, printable};
 use tokio::task::JoinSet;
 
 use super::backend::Backend;
-use super::{Access, Connection, Credentials, Silent, login, permissions};
+use super::{Access, Connection, Credentials, FailingSource, login, permissions};
 
 /// The user name, password, client id and topic.
-const NAME: &str = "brokerd-doctor";
+const PROBE_NAME: &str = "brokerd-doctor";
 
 type Probe = Pin<Box<dyn Future<Output = Result<(), String>> + Send>>;
 
-fn client() -> Credentials {
+fn dummy_client() -> Credentials {
     let connection = Connection { listener: "tcp:default".into(), port: 0, certificate: None, is_mqtt_31: false };
     Credentials {
-        username: Some(NAME.into()),
-        password: Some(NAME.as_bytes().into()),
-        client_id: NAME.into(),
+        username: Some(PROBE_NAME.into()),
+        password: Some(PROBE_NAME.as_bytes().into()),
+        client_id: PROBE_NAME.into(),
         ip: Some(Ipv4Addr::LOCALHOST.into()),
         connection: Some(Box::new(connection)),
         ..Credentials::default()
@@ -29,24 +29,24 @@ fn client() -> Credentials {
 
 impl Access {
     /// Tries all backends and the key service of tokens at the same time. Returns one result for each.
-    pub async fn probe(&self, timeout: Duration) -> Vec<Result<(), Silent>> {
+    pub async fn probe(&self, timeout: Duration) -> Vec<Result<(), FailingSource>> {
         let (rules, mut probes) = (self.rules(), JoinSet::new());
         let mut start = |(key, place): (&'static str, String), probe: Probe| {
             probes.spawn(async move {
                 let result = tokio::time::timeout(timeout, probe).await;
                 let result = result.unwrap_or_else(|_| Err(format!("no answer within {timeout:?}")));
-                result.map_err(|why| Silent { key, place, why: printable(&why) })
+                result.map_err(|why| FailingSource { key, place, why: printable(&why) })
             });
         };
         let named = |backend: &Backend| (backend.section(), backend.settings.place());
         for it in &rules.logins.backends {
-            start(named(&it.backend), Box::pin(login::probe::run(it.clone(), client())));
+            start(named(&it.backend), Box::pin(login::probe::run(it.clone(), dummy_client())));
         }
         for it in rules.permissions.backends() {
-            start(named(it), Box::pin(permissions::probe::run(it.clone(), client())));
+            start(named(it), Box::pin(permissions::probe::run(it.clone(), dummy_client())));
         }
         if let Some(jwt) = &rules.logins.jwt
-            && let Some(Keys::Url(url)) = jwt.place()
+            && let Some(Keys::Url(url)) = jwt.key_source()
         {
             start(("auth.jwt.keys", printable(&url.base)), Box::pin(jwt.clone().probe(url.clone())));
         }

@@ -6,11 +6,11 @@ use std::time::Duration;
 use brokerd_config::NoMatch;
 
 use super::acl::Subject;
-use super::authorize::Decided;
-use super::permissions::{Answer, Source};
-use super::table::By;
-use super::{Action, Check, Identity, Known, Question, Rules, Standing, Verdict};
-use crate::identities::{Kind, known_as};
+use super::authorize::Decision;
+use super::permissions::{AuthzReply, Source};
+use super::user_db::LoginOrigin;
+use super::{Action, AuthzQuery, CacheView, Check, Identity, LoginStatus, Policy, Verdict};
+use crate::identities::{Kind, full_name};
 
 /// The number of groups that are searched for a permission when the login is unknown.
 const MAX_GROUPS: usize = 64;
@@ -25,32 +25,32 @@ pub enum Recheck {
     /// The permission may have ended, but its source is unreadable or empty. It must not be used, and nothing is deleted.
     Suspended,
     /// An external source must be queried first.
-    Ask(Question),
+    Ask(AuthzQuery),
 }
 
-impl Rules {
+impl Policy {
     #[must_use]
-    pub fn recheck(&self, check: &Check<'_>, known: Known<'_>) -> Recheck {
+    pub fn recheck(&self, check: &Check<'_>, known: CacheView<'_>) -> Recheck {
         let identity = check.identity;
         self.decide(check, known, |decided| match decided {
-            Decided::System => Recheck::Deny,
-            Decided::Unknown(..) if !self.can_describe(identity) => Recheck::Allow,
-            Decided::Unknown(source, topic) => Recheck::Ask(Question::new(source, topic)),
-            Decided::External { answer: Answer::Failed(_), .. } => Recheck::Unavailable,
-            Decided::External { answer: Answer::Unclear(_), .. } => Recheck::Suspended,
+            Decision::System => Recheck::Deny,
+            Decision::Unknown(..) if !self.has_all_placeholders(identity) => Recheck::Allow,
+            Decision::Unknown(source, topic) => Recheck::Ask(AuthzQuery::new(source, topic)),
+            Decision::External { answer: AuthzReply::Failed(_), .. } => Recheck::Unavailable,
+            Decision::External { answer: AuthzReply::Unclear(_), .. } => Recheck::Suspended,
             _ if decided.verdict() == Verdict::Allow || self.login_may_overrule(&decided, check) => Recheck::Allow,
-            _ if identity.context().is_none() && known.names_certificate() => Recheck::Allow,
+            _ if identity.context().is_none() && known.uses_certificate() => Recheck::Allow,
             _ if self.has_lost_acl => Recheck::Suspended,
-            Decided::Unmatched { .. } if self.has_only_blank_acl(check) => Recheck::Suspended,
+            Decision::Unmatched { .. } if self.has_only_blank_acl(check) => Recheck::Suspended,
             _ => Recheck::Deny,
         })
     }
 
     /// Checks a will or a delayed message that is due. Call [`Self::renewed`] first.
     #[must_use]
-    pub fn recheck_publication(&self, check: &Check<'_>, known: Known<'_>) -> Recheck {
+    pub fn recheck_publication(&self, check: &Check<'_>, known: CacheView<'_>) -> Recheck {
         let identity = check.identity;
-        if self.is_of_empty_file(identity) {
+        if self.may_be_in_emptied_file(identity) {
             return Recheck::Suspended;
         }
         if self.is_revoked(check.client_id, identity) { Recheck::Deny } else { self.recheck(check, known) }
@@ -59,7 +59,9 @@ impl Rules {
     /// Whether [`Self::recheck_publication`] can have another result than allow and deny.
     #[must_use]
     pub fn may_postpone(&self, identity: &Identity) -> bool {
-        self.has_authorizers() || self.acl.as_ref().is_some_and(|acl| acl.is_blank) || self.is_of_empty_file(identity)
+        self.has_authorizers()
+            || self.acl.as_ref().is_some_and(|acl| acl.is_blank)
+            || self.may_be_in_emptied_file(identity)
     }
 
     /// Whether the login is so recent that no cached reply about the client has expired.
@@ -88,23 +90,23 @@ impl Rules {
     /// Whether an empty ACL file is the only source for this client, as after a start with that file.
     fn has_only_blank_acl(&self, check: &Check<'_>) -> bool {
         let (Check { client_id, identity, .. }, name) = (*check, check.identity.principal.full_name());
-        let rights = || match &identity.proof {
-            Some(proof) => proof.rights.clone(),
-            None => self.table.as_ref()?.rights_as(client_id, name, true),
+        let rights = || match &identity.login {
+            Some(proof) => proof.permissions.clone(),
+            None => self.user_db.as_ref()?.client_permissions(client_id, name, true),
         };
         let subject = Subject { client_id, user: identity.principal.name(), ip: identity.ip() };
         self.acl.as_ref().is_some_and(|acl| acl.is_blank)
             && !self.has_authorizers()
-            && identity.claim(client_id, check.action) != Some(false)
-            && rights().is_none_or(|rights| rights.deciding(&subject, check.action).is_none())
+            && identity.login_acl_allows(client_id, check.action) != Some(false)
+            && rights().is_none_or(|rights| rights.first_match(&subject, check.action).is_none())
     }
 
     /// Whether this node does not know the client's login, and the user's tokens from before `at` are revoked. `at` is in
     /// microseconds since 1970.
     #[must_use]
     pub fn had_revoked_token(&self, identity: &Identity, at: u64) -> bool {
-        let of_user = self.table.as_ref().filter(|_| self.logins.jwt.is_some()).zip(identity.principal.full_name());
-        identity.proof.is_none()
+        let of_user = self.user_db.as_ref().filter(|_| self.logins.jwt.is_some()).zip(identity.principal.full_name());
+        identity.login.is_none()
             && of_user.is_some_and(|(table, name)| {
                 let has_secret = || table.rows.identity(name).is_some_and(|row| !row.credentials.is_empty());
                 at < table.rows.tokens_before(name) && !self.is_in_file(name) && !has_secret()
@@ -114,63 +116,66 @@ impl Rules {
     /// Whether an operator has shut the client out. The expiry of its token or secret does not count.
     fn is_revoked(&self, client_id: &str, identity: &Identity) -> bool {
         !self.knows(&identity.principal)
-            || self.has_left_file(identity)
+            || self.is_removed_from_file(identity)
             || !identity.principal.is_bridge() && self.is_banned(client_id, identity)
-            || self.is_revoked_for_good(client_id, identity)
+            || self.is_permanently_revoked(client_id, identity)
     }
 
     /// Whether the password file has accepted this login, and no longer has the user. An external source may still know it.
-    fn has_left_file(&self, identity: &Identity) -> bool {
-        identity.by() == By::OTHERWISE
+    fn is_removed_from_file(&self, identity: &Identity) -> bool {
+        identity.origin() == LoginOrigin::LOCAL
             && !self.logins.has_mechanisms
             && self.users.is_some()
             && !identity.principal.is_bridge()
-            && identity.principal.full_name().is_some_and(|name| !self.is_here(name))
+            && identity.principal.full_name().is_some_and(|name| !self.is_local_user(name))
     }
 
     /// Whether the user of this login is deleted, or its secret, token or certificate is revoked.
     #[must_use]
-    pub fn is_revoked_for_good(&self, client_id: &str, identity: &Identity) -> bool {
+    pub fn is_permanently_revoked(&self, client_id: &str, identity: &Identity) -> bool {
         let name = identity.principal.full_name().unwrap_or_default();
-        self.standing(client_id, identity) == Standing::Gone
+        self.standing(client_id, identity) == LoginStatus::Gone
             || self.has_revoked_certificate(identity)
-            || identity.statement().is_some_and(|statement| self.is_void(name, statement))
-            || self.table.as_ref().is_some_and(|table| table.is_revoked(name, identity.by()))
+            || identity.external_login().is_some_and(|statement| self.is_token_revoked(name, statement))
+            || self.user_db.as_ref().is_some_and(|table| table.is_revoked(name, identity.origin()))
     }
 
     /// Whether a denial may be wrong, because this node does not know the `acl` and the groups of the client's login.
-    pub(super) fn login_may_overrule(&self, decided: &Decided<'_>, check: &Check<'_>) -> bool {
+    pub(super) fn login_may_overrule(&self, decided: &Decision<'_>, check: &Check<'_>) -> bool {
         let mut first = self.permissions.order.iter().take_while(|source| !matches!(source, Source::External(_)));
         let mut may_be_granted = || match decided {
-            Decided::System => false,
+            Decision::System => false,
             _ if self.permissions.config.trust_login => true,
-            Decided::Unmatched { .. } => {
+            Decision::Unmatched { .. } => {
                 self.acl.is_none() && !self.has_authorizers() && self.permissions.config.no_match != NoMatch::Deny
                     || self.group_may_allow(check)
             }
-            Decided::External { .. } => first.any(|it| matches!(it, Source::Identities)) && self.group_may_allow(check),
+            Decision::External { .. } => {
+                first.any(|it| matches!(it, Source::Identities)) && self.group_may_allow(check)
+            }
             _ => false,
         };
         // A local user may have logged in with a token too. Its subscriptions are checked when it returns.
         let may_lack_login = match check.action {
             Action::Subscribe(_) if check.identity.principal.name().is_some() => {
-                self.has_outsiders && check.identity.proof.is_none()
+                self.has_external_logins && check.identity.login.is_none()
             }
-            _ => self.lacks_login(check.identity),
+            _ => self.is_login_unknown(check.identity),
         };
         may_lack_login && may_be_granted()
     }
 
     fn group_may_allow(&self, check: &Check<'_>) -> bool {
-        let (Some(table), identity) = (&self.table, check.identity) else { return false };
+        let (Some(table), identity) = (&self.user_db, check.identity) else { return false };
         // A subscription is checked with the login when its client returns.
         let Action::Publish(topic) = check.action else { return true };
         let action = Action::Publish(mqtt::topic::parse_delayed(topic).map_or(topic, |it| it.1));
         let subject = Subject { client_id: check.client_id, user: identity.principal.name(), ip: identity.ip() };
         let (groups, next) = table.rows.page(Kind::Group, identity.tenant(), "", MAX_GROUPS);
-        let of_tenant = known_as(identity.tenant(), "");
-        let mut rights = groups.iter().filter_map(|(key, _)| table.rights_of(&of_tenant, &[key.name.to_string()]));
+        let of_tenant = full_name(identity.tenant(), "");
+        let mut rights =
+            groups.iter().filter_map(|(key, _)| table.group_permissions(&of_tenant, &[key.name.to_string()]));
         next.is_some()
-            || rights.any(|it| it.deciding(&subject, action).flatten().is_some_and(|(_, rule)| rule.allows()))
+            || rights.any(|it| it.first_match(&subject, action).flatten().is_some_and(|(_, rule)| rule.allows()))
     }
 }

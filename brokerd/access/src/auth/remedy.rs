@@ -1,12 +1,12 @@
 //! Tells operators how to allow what a client tried. Each suggestion fits the configuration of this node.
 
-use brokerd_base::alarms::{named, quoted};
+use brokerd_base::alarms::{command_with_name, quoted};
 
-use super::authorize::Decided;
-use super::permissions::Answer;
-use super::rights::Whose;
-use super::{Action, Check, Identity, Known, Rules};
-use crate::identities::{self, plain};
+use super::authorize::Decision;
+use super::permissions::AuthzReply;
+use super::user_permissions::RuleOwner;
+use super::{Action, CacheView, Check, Identity, Policy};
+use crate::identities::{self, plain_name};
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Remedy {
@@ -26,60 +26,66 @@ impl Remedy {
 pub fn command(words: &str, tenant: &str, name: &str) -> String {
     let otherwise = words.split(' ').take(2).chain(["list"]).collect::<Vec<_>>().join(" ");
     match quoted(tenant) {
-        _ if tenant.is_empty() => named(words, name, &otherwise),
-        Some(tenant) => named(&format!("{words} --tenant {tenant}"), name, &otherwise),
+        _ if tenant.is_empty() => command_with_name(words, name, &otherwise),
+        Some(tenant) => command_with_name(&format!("{words} --tenant {tenant}"), name, &otherwise),
         None => otherwise,
     }
 }
 
-fn parts(known: &str) -> (&str, &str) {
+fn split_tenant(known: &str) -> (&str, &str) {
     known.split_once('\0').unwrap_or(("", known))
 }
 
-pub(super) fn list(names: &[String]) -> String {
-    names.iter().map(|name| format!("`{}`", plain(name))).collect::<Vec<_>>().join(", ")
+pub(super) fn format_names(names: &[String]) -> String {
+    names.iter().map(|name| format!("`{}`", plain_name(name))).collect::<Vec<_>>().join(", ")
 }
 
-impl Rules {
+impl Policy {
     #[must_use]
     pub fn remedy(&self, client_id: &str, identity: &Identity, action: Action<'_>) -> Remedy {
-        self.remedy_for(&Check::new(client_id, identity, action), Known::default())
+        self.remedy_for(&Check::new(client_id, identity, action), CacheView::default())
     }
 
     #[must_use]
-    pub fn remedy_for(&self, check: &Check<'_>, known: Known<'_>) -> Remedy {
+    pub fn remedy_for(&self, check: &Check<'_>, known: CacheView<'_>) -> Remedy {
         let Check { client_id, identity, action, .. } = *check;
         self.decide(check, known, |decided| match decided {
-            Decided::External { source, answer: Answer::Failed(_) | Answer::Unclear(_), .. } => Remedy::new(
+            Decision::External { source, answer: AuthzReply::Failed(_) | AuthzReply::Unclear(_), .. } => Remedy::new(
                 format!("`{}` is failing: its alarm has the cause.", source.backend.section()),
                 "brokerctl alarms list",
             ),
-            Decided::External { source, .. } | Decided::Unknown(source, _) => Remedy::new(
+            Decision::External { source, .. } | Decision::Unknown(source, _) => Remedy::new(
                 format!("`{}` denies it: allow it there, then clear the cache.", source.backend.section()),
                 "brokerctl authz cache-clean",
             ),
-            Decided::Unmatched { .. } if identity.exceeds_claim(client_id, action) => Remedy::new(
+            Decision::Unmatched { .. } if identity.login_acl_denies(client_id, action) => Remedy::new(
                 "The `acl` of its token or of `auth.http` denies it, whatever the rules here allow: change it there.",
-                named("brokerctl clients show", client_id, "brokerctl clients list"),
+                command_with_name("brokerctl clients show", client_id, "brokerctl clients list"),
             ),
-            Decided::Unmatched { .. } if identity.claim(client_id, action) == Some(true) => {
-                let Remedy { what, next } = self.new_rule(client_id, identity);
+            Decision::Unmatched { .. } if identity.login_acl_allows(client_id, action) == Some(true) => {
+                let Remedy { what, next } = self.add_rule_remedy(client_id, identity);
                 Remedy::new(
                     format!("{what} The `acl` of its login grants it only with `authz.trust_login = true`."),
                     next,
                 )
             }
-            Decided::By(whose, rule) => self.other_rule(client_id, identity, whose, rule.line()),
-            Decided::Unmatched { .. } => self.new_rule(client_id, identity),
-            Decided::System | Decided::Free | Decided::Login => Remedy::new(
+            Decision::Matched(whose, rule) => self.change_rule_remedy(client_id, identity, whose, rule.line()),
+            Decision::Unmatched { .. } => self.add_rule_remedy(client_id, identity),
+            Decision::System | Decision::NoRules | Decision::Login => Remedy::new(
                 "Only the broker may publish below `$SYS` and `$presence`, or use `$rule`: change the client.",
-                named("brokerctl clients show", client_id, "brokerctl clients list"),
+                command_with_name("brokerctl clients show", client_id, "brokerctl clients list"),
             ),
         })
     }
 
-    fn other_rule(&self, client_id: &str, identity: &Identity, whose: Option<&Whose>, number: u32) -> Remedy {
-        let (tenant, user) = parts(known(identity));
+    fn change_rule_remedy(
+        &self,
+        client_id: &str,
+        identity: &Identity,
+        whose: Option<&RuleOwner>,
+        number: u32,
+    ) -> Remedy {
+        let (tenant, user) = split_tenant(full_name_of(identity));
         match whose {
             None => Remedy::new(
                 // Without the line, later rules might allow much more than this request.
@@ -88,38 +94,43 @@ impl Rules {
                 ),
                 "brokerctl auth reload",
             ),
-            Some(Whose::Client) => Remedy::new(
-                format!("Rule {number} of its client id denies it: change the rules of the client id. {REPLACES}"),
+            Some(RuleOwner::Client) => Remedy::new(
+                format!(
+                    "Rule {number} of its client id denies it: change the rules of the client id. {REPLACE_WARNING}"
+                ),
                 with_file("brokerctl authz rules client", client_id),
             ),
-            Some(Whose::UserName) => Remedy::new(
+            Some(RuleOwner::UserName) => Remedy::new(
                 format!(
-                    "Rule {number} of the user name `{user}` denies it: change the rules of the user name. {REPLACES}"
+                    "Rule {number} of the user name `{user}` denies it: change the rules of the user name. {REPLACE_WARNING}"
                 ),
-                with_file(&of_tenant("brokerctl authz rules user", tenant), user),
+                with_file(&with_tenant("brokerctl authz rules user", tenant), user),
             ),
-            Some(Whose::Everybody) => {
-                Remedy::new(format!("Rule {number} for all clients denies it: change those rules. {REPLACES}"), ALL)
-            }
-            Some(Whose::Group(group)) => Remedy::new(
-                format!("Rule {number} of group `{group}` denies it: change the rules of the group. {REPLACES_GROUP}"),
-                with_file(&of_tenant("brokerctl groups set", tenant), group),
+            Some(RuleOwner::Everybody) => Remedy::new(
+                format!("Rule {number} for all clients denies it: change those rules. {REPLACE_WARNING}"),
+                RULES_ALL_COMMAND,
             ),
-            Some(Whose::Own) => Remedy::new(
+            Some(RuleOwner::Group(group)) => Remedy::new(
                 format!(
-                    "Rule {number} of user `{user}` denies it: change the rules of the user. {REPLACES} \
+                    "Rule {number} of group `{group}` denies it: change the rules of the group. {GROUP_REPLACE_WARNING}"
+                ),
+                with_file(&with_tenant("brokerctl groups set", tenant), group),
+            ),
+            Some(RuleOwner::User) => Remedy::new(
+                format!(
+                    "Rule {number} of user `{user}` denies it: change the rules of the user. {REPLACE_WARNING} \
                      `users show` lists them."
                 ),
-                with_file(&of_tenant("brokerctl users rules", tenant), user),
+                with_file(&with_tenant("brokerctl users rules", tenant), user),
             ),
         }
     }
 
-    fn new_rule(&self, client_id: &str, identity: &Identity) -> Remedy {
-        let name = known(identity);
-        let (tenant, user) = parts(name);
-        let row = self.table.as_ref().filter(|_| !name.is_empty()).and_then(|table| table.rows.identity(name));
-        let statement = identity.proof.as_ref().and_then(|proof| proof.statement.as_ref());
+    fn add_rule_remedy(&self, client_id: &str, identity: &Identity) -> Remedy {
+        let name = full_name_of(identity);
+        let (tenant, user) = split_tenant(name);
+        let row = self.user_db.as_ref().filter(|_| !name.is_empty()).and_then(|table| table.rows.identity(name));
+        let statement = identity.login.as_ref().and_then(|proof| proof.external.as_ref());
         let groups: Vec<String> = match (statement, &row) {
             (Some(statement), _) => statement.groups.clone(),
             (None, Some(row)) if !self.is_in_file(name) => {
@@ -136,8 +147,8 @@ impl Rules {
         if let Some(first) = groups.first() {
             let of = if groups.len() == 1 { "its group" } else { "its groups" };
             return Remedy::new(
-                format!("No rule of {of} {} allows it: add one. {REPLACES_GROUP}", list(&groups)),
-                with_file(&of_tenant("brokerctl groups set", tenant), first),
+                format!("No rule of {of} {} allows it: add one. {GROUP_REPLACE_WARNING}", format_names(&groups)),
+                with_file(&with_tenant("brokerctl groups set", tenant), first),
             );
         }
         if statement.is_none() && row.is_some() && !self.is_in_file(name) {
@@ -146,7 +157,7 @@ impl Rules {
                 command("brokerctl users edit --group GROUP", tenant, user),
             );
         }
-        if self.acl.is_none() && self.table.is_none() {
+        if self.acl.is_none() && self.user_db.is_none() {
             let what =
                 "`authz.no_match` denies it: set `auth.acl_file` to a file with a rule that allows it, then reload.";
             return Remedy::new(what, "brokerctl conf reload");
@@ -158,22 +169,22 @@ impl Rules {
             );
         }
         Remedy::new(
-            format!("No rule for its client id or for all clients allows it: add one. {REPLACES}"),
+            format!("No rule for its client id or for all clients allows it: add one. {REPLACE_WARNING}"),
             with_file("brokerctl authz rules client", client_id),
         )
     }
 }
 
-const REPLACES: &str = "FILE replaces all these rules, so it must contain those that are to stay.";
-const REPLACES_GROUP: &str = "The command replaces all rules, the label and the rates of the group, for all its members. \
+const REPLACE_WARNING: &str = "FILE replaces all these rules, so it must contain those that are to stay.";
+const GROUP_REPLACE_WARNING: &str = "The command replaces all rules, the label and the rates of the group, for all its members. \
                               `groups show` lists the rules that FILE must keep.";
-const ALL: &str = "brokerctl authz rules all FILE";
+const RULES_ALL_COMMAND: &str = "brokerctl authz rules all FILE";
 
-fn known(identity: &Identity) -> &str {
+fn full_name_of(identity: &Identity) -> &str {
     identity.principal.full_name().unwrap_or_default()
 }
 
-pub(super) fn of_tenant(words: &str, tenant: &str) -> String {
+pub(super) fn with_tenant(words: &str, tenant: &str) -> String {
     match quoted(tenant).filter(|_| !tenant.is_empty()) {
         Some(tenant) => format!("{words} --tenant {tenant}"),
         None => words.to_owned(),
@@ -181,5 +192,5 @@ pub(super) fn of_tenant(words: &str, tenant: &str) -> String {
 }
 
 fn with_file(words: &str, name: &str) -> String {
-    named(words, name, &format!("{words} NAME")) + " FILE"
+    command_with_name(words, name, &format!("{words} NAME")) + " FILE"
 }

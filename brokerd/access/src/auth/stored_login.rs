@@ -9,25 +9,25 @@ use mqtt::publisher::Publisher;
 use prost::Message as _;
 use tokio::time::Instant;
 
-use super::claimed::Claimed;
-use super::context::{Chain, Context};
-use super::external_auth::Statement;
-use super::table::{By, Proof};
-use super::{Action, Connection, Identity, Rules};
+use super::context::{CertChain, LoginContext};
+use super::external_auth::ExternalLogin;
+use super::login_acl::LoginAcl;
+use super::user_db::{LoginOrigin, LoginRecord};
+use super::{Action, Connection, Identity, Policy};
 
 /// Limits on bytes that a client controls, and that each of its delayed messages repeats: an unverified user name, and
 /// the CA certificates of its chain.
 const MAX_NAME: usize = 1024;
-const MAX_AUTHORITIES: usize = 4096;
+const MAX_CA_BYTES: usize = 4096;
 
 /// A stored format. It contains no secret.
 #[derive(PartialEq, prost::Message)]
-struct Login {
+struct StoredLogin {
     /// The id of a credential in the user database.
     #[prost(bytes, tag = 1)]
     credential: Vec<u8>,
     #[prost(message, tag = 2)]
-    external: Option<External>,
+    external: Option<StoredExternalLogin>,
     #[prost(string, tag = 3)]
     tenant: String,
     #[prost(string, tag = 4)]
@@ -40,7 +40,7 @@ struct Login {
     #[prost(bool, tag = 7)]
     is_mqtt_31: bool,
     #[prost(string, optional, tag = 8)]
-    claimed: Option<String>,
+    unverified_name: Option<String>,
     /// Whether the password file or a mechanism authenticated the user.
     #[prost(bool, tag = 9)]
     is_local: bool,
@@ -48,7 +48,7 @@ struct Login {
 
 /// The attributes that a token or a backend provided.
 #[derive(PartialEq, prost::Message)]
-struct External {
+struct StoredExternalLogin {
     #[prost(string, repeated, tag = 1)]
     groups: Vec<String>,
     #[prost(uint64, optional, tag = 2)]
@@ -60,10 +60,10 @@ struct External {
     allows_topic: bool,
 }
 
-fn shortened(chain: &[Vec<u8>]) -> Vec<Vec<u8>> {
+fn truncate_chain(chain: &[Vec<u8>]) -> Vec<Vec<u8>> {
     let (mut kept, mut bytes) = (Vec::from_iter(chain.first().cloned()), 0);
     for der in chain {
-        if !kept.contains(der) && bytes + der.len() <= MAX_AUTHORITIES {
+        if !kept.contains(der) && bytes + der.len() <= MAX_CA_BYTES {
             bytes += der.len();
             kept.push(der.clone());
         }
@@ -75,46 +75,46 @@ fn final_topic(message: &Message) -> &str {
     mqtt::topic::parse_delayed(message.topic()).map_or(message.topic(), |it| it.1)
 }
 
-impl Login {
+impl StoredLogin {
     fn new(client_id: &str, identity: &Identity, topic: &str) -> Option<Self> {
-        let proof = identity.proof.as_ref()?;
+        let proof = identity.login.as_ref()?;
         let mut login = Self { tenant: proof.tenant.to_string(), ..Self::default() };
-        login.is_local = proof.by == By::OTHERWISE && identity.principal.name().is_some();
-        if proof.by.is_of_table() {
-            login.credential = proof.by.credential.into();
+        login.is_local = proof.origin == LoginOrigin::LOCAL && identity.principal.name().is_some();
+        if proof.origin.is_user_db() {
+            login.credential = proof.origin.credential.into();
         }
-        login.external = proof.statement.as_ref().map(|it| External {
+        login.external = proof.external.as_ref().map(|it| StoredExternalLogin {
             groups: it.groups.clone(),
-            issued: it.issued,
+            issued: it.issued_at,
             is_superuser: it.is_superuser,
-            allows_topic: identity.claim(client_id, Action::Publish(topic)) == Some(true),
+            allows_topic: identity.login_acl_allows(client_id, Action::Publish(topic)) == Some(true),
         });
-        let fits = |it: &&Context| it.claimed.as_ref().is_none_or(|name| name.len() <= MAX_NAME);
-        if let Some(Context { connection, claimed, .. }) = identity.context().filter(fits) {
+        let fits = |it: &&LoginContext| it.unverified_name.as_ref().is_none_or(|name| name.len() <= MAX_NAME);
+        if let Some(LoginContext { connection, unverified_name: claimed, .. }) = identity.context().filter(fits) {
             (login.listener, login.port) = (connection.listener.clone(), Some(connection.port.into()));
-            (login.is_mqtt_31, login.claimed) = (connection.is_mqtt_31, claimed.as_deref().map(Into::into));
+            (login.is_mqtt_31, login.unverified_name) = (connection.is_mqtt_31, claimed.as_deref().map(Into::into));
             login.certificates.extend(connection.certificate.as_deref().map(Vec::from));
         }
         if let Some(chain) = &proof.chain {
-            (login.listener, login.certificates) = (chain.listener.clone(), shortened(&chain.certificates));
+            (login.listener, login.certificates) = (chain.listener.clone(), truncate_chain(&chain.certificates));
         }
         (login != Self::default()).then_some(login)
     }
 
-    fn of(message: &Message) -> Option<Self> {
+    fn from_message(message: &Message) -> Option<Self> {
         let publisher = Publisher::split(message.properties()).0.filter(|it| it.client_id.is_empty())?;
         Self::decode(&BASE64_STANDARD_NO_PAD.decode(publisher.username?).ok()?[..]).ok()
     }
 
-    fn context(&self) -> Option<Context> {
+    fn context(&self) -> Option<LoginContext> {
         let connection = Connection {
             listener: self.listener.clone(),
             port: self.port?.try_into().ok()?,
             certificate: self.certificates.first().map(|der| der[..].into()),
             is_mqtt_31: self.is_mqtt_31,
         };
-        let claimed = self.claimed.as_deref().map(Into::into);
-        Some(Context { connection, claimed, since: Instant::now(), generation: None })
+        let claimed = self.unverified_name.as_deref().map(Into::into);
+        Some(LoginContext { connection, unverified_name: claimed, since: Instant::now(), generation: None })
     }
 }
 
@@ -123,45 +123,47 @@ impl Identity {
     /// client forged is removed.
     #[must_use]
     pub fn attach_login(&self, client_id: &str, message: &Message) -> Message {
-        let login = Login::new(client_id, self, final_topic(message));
+        let login = StoredLogin::new(client_id, self, final_topic(message));
         let text = login.map(|login| BASE64_STANDARD_NO_PAD.encode(login.encode_to_vec()));
         message.with_publisher(text.as_deref().map(|text| Publisher { client_id: "", username: Some(text) }))
     }
 }
 
-impl Rules {
+impl Policy {
     /// Undoes [`Identity::attach_login`]. The result is valid only for this message. A known login wins, because it may
     /// be newer.
     #[must_use]
     pub fn detach_login(&self, identity: &Identity, message: &mut Message) -> Identity {
         let mut identity = identity.clone();
         if message.has_publisher() {
-            if identity.proof.is_none() {
-                identity.proof = self.stored_proof(&identity, message).map(Arc::new);
+            if identity.login.is_none() {
+                identity.login = self.restore_login(&identity, message).map(Arc::new);
             }
             *message = message.with_publisher(None);
         }
         identity
     }
 
-    fn stored_proof(&self, identity: &Identity, message: &Message) -> Option<Proof> {
-        let login = Login::of(message)?;
-        let (context, Login { credential, external, tenant, listener, certificates, .. }) = (login.context(), login);
-        let row = || self.table.as_ref()?.rows.identity(identity.principal.full_name()?);
+    fn restore_login(&self, identity: &Identity, message: &Message) -> Option<LoginRecord> {
+        let login = StoredLogin::from_message(message)?;
+        let (context, StoredLogin { credential, external, tenant, listener, certificates, .. }) =
+            (login.context(), login);
+        let row = || self.user_db.as_ref()?.rows.identity(identity.principal.full_name()?);
         let proof = match external {
-            Some(_) if !self.has_outsiders => return None,
-            Some(External { groups, issued, is_superuser, allows_topic }) => {
-                let rules = if allows_topic { Some(Claimed::allowing(final_topic(message))?) } else { None };
-                let statement = Statement { groups, issued, rules, is_superuser, ..Statement::default() };
-                Proof { statement: Some(statement), ..Proof::by(By::OTHERS) }
+            Some(_) if !self.has_external_logins => return None,
+            Some(StoredExternalLogin { groups, issued, is_superuser, allows_topic }) => {
+                let rules = if allows_topic { Some(LoginAcl::publish_only(final_topic(message))?) } else { None };
+                let statement =
+                    ExternalLogin { groups, issued_at: issued, acl: rules, is_superuser, ..ExternalLogin::default() };
+                LoginRecord { external: Some(statement), ..LoginRecord::new(LoginOrigin::EXTERNAL) }
             }
-            None if !credential.is_empty() => Proof::by(By::of(&row()?, &credential)),
+            None if !credential.is_empty() => LoginRecord::new(LoginOrigin::new(&row()?, &credential)),
             // The user may have moved from the password file into the user database.
             None if row().is_some() => return None,
-            None => Proof::by(By::OTHERWISE),
+            None => LoginRecord::new(LoginOrigin::LOCAL),
         };
-        let chain = (!certificates.is_empty()).then(|| Arc::new(Chain { listener, certificates }));
-        Some(Proof { tenant: tenant.into(), context: context.map(Arc::new), chain, ..proof })
+        let chain = (!certificates.is_empty()).then(|| Arc::new(CertChain { listener, certificates }));
+        Some(LoginRecord { tenant: tenant.into(), context: context.map(Arc::new), chain, ..proof })
     }
 }
 
@@ -186,26 +188,29 @@ mod tests {
 
     #[test]
     fn stored_bytes_keep_their_meaning() {
-        let (rules, mut plain) = (Rules { has_outsiders: true, ..Rules::default() }, message(STORED));
+        let (rules, mut plain) = (Policy { has_external_logins: true, ..Policy::default() }, message(STORED));
         let identity = rules.detach_login(&ann(), &mut plain);
         assert_eq!(plain, Message::new("t", b"", b"x"));
-        let statement = identity.statement().unwrap();
-        assert_eq!((statement.groups.concat(), statement.issued), ("g".into(), Some(7)));
-        assert_eq!(["t", "u"].map(|topic| identity.claim("c", Action::Publish(topic))), [Some(true), Some(false)]);
+        let statement = identity.external_login().unwrap();
+        assert_eq!((statement.groups.concat(), statement.issued_at), ("g".into(), Some(7)));
+        assert_eq!(
+            ["t", "u"].map(|topic| identity.login_acl_allows("c", Action::Publish(topic))),
+            [Some(true), Some(false)]
+        );
         assert_eq!(identity.attach_login("c", &plain), message(STORED));
     }
 
     #[test]
     fn padded_chain_keeps_the_clients_certificate() {
         let (own, ca) = (vec![0; 5000], vec![1; 1000]);
-        assert_eq!(shortened(&[own.clone(), vec![2; 50_000], ca.clone(), ca.clone()]), [own, ca]);
+        assert_eq!(truncate_chain(&[own.clone(), vec![2; 50_000], ca.clone(), ca.clone()]), [own, ca]);
     }
 
     #[test]
     fn forged_or_damaged_login_is_ignored() {
         assert!(!ann().attach_login("c", &message(STORED)).has_publisher());
         for (has_outsiders, login) in [(false, STORED), (true, &STORED[..5])] {
-            let rules = Rules { has_outsiders, ..Rules::default() };
+            let rules = Policy { has_external_logins: has_outsiders, ..Policy::default() };
             assert_eq!(rules.detach_login(&ann(), &mut message(login)), ann());
         }
     }

@@ -8,7 +8,7 @@ use argon2::password_hash::phc::PasswordHash;
 
 use super::*;
 
-fn hashed(name: &str, password: &str) -> String {
+fn password_line(name: &str, password: &str) -> String {
     let cheap = argon2::Params::new(8, 1, 1, None).unwrap();
     let argon2 = argon2::Argon2::new(argon2::Algorithm::Argon2id, argon2::Version::V0x13, cheap);
     let hash: PasswordHash = argon2.hash_password(password.as_bytes()).unwrap();
@@ -64,8 +64,8 @@ fn user(name: &str) -> Principal {
 }
 
 #[tokio::test]
-async fn the_right_password_makes_a_user_and_nothing_else_does() {
-    let fixture = Fixture::new(&hashed("ann", "right"), None);
+async fn only_the_correct_password_logs_in() {
+    let fixture = Fixture::new(&password_line("ann", "right"), None);
     let bad = Err(Denied::BadUserNameOrPassword);
     for _ in 0..2 {
         assert_eq!(fixture.login(Some("ann"), Some("right"), false).await, Ok(user("ann")));
@@ -78,27 +78,27 @@ async fn the_right_password_makes_a_user_and_nothing_else_does() {
 }
 
 #[tokio::test]
-async fn who_gives_no_name_is_let_in_only_where_the_listener_says_so() {
-    let fixture = Fixture::new(&hashed("ann", "right"), None);
+async fn anonymous_login_depends_on_the_listener() {
+    let fixture = Fixture::new(&password_line("ann", "right"), None);
     assert_eq!(fixture.login(None, None, false).await, Err(Denied::NotAuthorized));
     assert_eq!(fixture.login(None, None, true).await, Ok(Principal::Anonymous));
 }
 
 #[tokio::test]
-async fn a_changed_line_ends_what_the_cache_remembers() {
-    let fixture = Fixture::new(&hashed("ann", "old"), None);
+async fn changed_password_invalidates_the_cache() {
+    let fixture = Fixture::new(&password_line("ann", "old"), None);
     assert_eq!(fixture.login(Some("ann"), Some("old"), false).await, Ok(user("ann")));
-    write(&fixture.dir.path().join("passwords"), &hashed("ann", "new"));
+    write(&fixture.dir.path().join("passwords"), &password_line("ann", "new"));
     assert_eq!(fixture.access.reload().unwrap(), Loaded { users: 1, rules: 0 });
     assert_eq!(fixture.login(Some("ann"), Some("old"), false).await, Err(Denied::BadUserNameOrPassword));
     assert_eq!(fixture.login(Some("ann"), Some("new"), false).await, Ok(user("ann")));
 }
 
 #[tokio::test]
-async fn invalid_acl_file_lets_users_leave_but_not_come() {
-    let fixture = Fixture::new(&hashed("ann", "right"), Some("allow all all a"));
+async fn invalid_acl_reload_removes_but_adds_no_users() {
+    let fixture = Fixture::new(&password_line("ann", "right"), Some("allow all all a"));
     let identity = Identity::new(user("ann"), [127, 0, 0, 1].into());
-    write(&fixture.dir.path().join("passwords"), &hashed("bob", "right"));
+    write(&fixture.dir.path().join("passwords"), &password_line("bob", "right"));
     write(&fixture.dir.path().join("acl"), "allow all all b\nrubbish\n");
     let told = fixture.access.reload().unwrap_err().to_string();
     assert!(told.contains("`auth.acl_file`") && told.contains("line 2: "), "{told}");
@@ -118,7 +118,7 @@ async fn invalid_acl_file_lets_users_leave_but_not_come() {
 #[tokio::test]
 async fn failed_reload_changes_nothing() {
     for (file, key) in [("passwords", "`auth.password_file`"), ("acl", "`auth.acl_file`")] {
-        let fixture = Fixture::new(&hashed("ann", "right"), Some("allow all all a"));
+        let fixture = Fixture::new(&password_line("ann", "right"), Some("allow all all a"));
         let path = fixture.dir.path().join(file);
         std::fs::remove_file(&path).unwrap();
         let gone = fixture.access.reload().unwrap_err().to_string();
@@ -141,7 +141,7 @@ async fn failed_reload_changes_nothing() {
 }
 
 #[test]
-fn nobody_publishes_in_the_broker_s_own_topics() {
+fn clients_cannot_publish_to_sys_topics() {
     let fixture = Fixture::new("", Some("allow all all $SYS/# #"));
     let identity = Identity::new(Principal::Anonymous, [127, 0, 0, 1].into());
     for rules in [fixture.access.rules(), Arc::default()] {
@@ -153,7 +153,7 @@ fn nobody_publishes_in_the_broker_s_own_topics() {
 }
 
 #[test]
-fn without_files_only_own_topics_are_denied() {
+fn subscribers_are_unrestricted_without_files() {
     let config = config::Auth {
         password_file: None,
         identities: false,
@@ -169,7 +169,7 @@ fn without_files_only_own_topics_are_denied() {
 
 /// If no client has a user name, a rule that denies something to a user would not stop that user.
 #[test]
-fn a_user_who_cannot_be_known_is_denied_nothing_in_silence() {
+fn ineffective_user_rules_are_reported() {
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().join("acl");
     let config = |users: Option<&Path>| {
@@ -189,10 +189,10 @@ fn a_user_who_cannot_be_known_is_denied_nothing_in_silence() {
     assert!(told.contains("line 3: denies access to a user") && told.contains("without auth.password_file"), "{told}");
     assert_eq!(Access::problems(&config(None)).len(), 1);
     let users = dir.path().join("users");
-    write(&users, &(hashed("ann", "") + &hashed("Bob", "")));
+    write(&users, &(password_line("ann", "") + &password_line("Bob", "")));
     let told = Access::warnings(&config(Some(&users)));
     assert_eq!(told, ["auth.acl_file: rules have no effect for users who are not in auth.password_file: `bob`"]);
-    write(&users, &(hashed("ann", "") + &hashed("bob", "")));
+    write(&users, &(password_line("ann", "") + &password_line("bob", "")));
     assert!(Access::load(&config(Some(&users))).is_ok() && Access::warnings(&config(Some(&users))).is_empty());
     write(&path, "allow user ann all a\nallow all all u/%u\nallow all all #\n");
     let told = Access::warnings(&config(None)).concat();
@@ -200,7 +200,7 @@ fn a_user_who_cannot_be_known_is_denied_nothing_in_silence() {
 }
 
 #[test]
-fn files_that_do_less_than_they_seem_to_are_told_of() {
+fn empty_files_and_shadowed_rules_cause_warnings() {
     let dir = tempfile::tempdir().unwrap();
     let (users, rules) = (dir.path().join("users"), dir.path().join("acl"));
     let (password_file, acl_file) = (Some(users.clone()), Some(rules.clone()));
@@ -219,9 +219,9 @@ fn files_that_do_less_than_they_seem_to_are_told_of() {
             "allow all all #\n",
             "auth.password_file has no users, so nobody can log in: add one with `brokerctl passwd ",
         ),
-        (&*hashed("ann", ""), "\n", "auth.acl_file has no rules, so all access is denied"),
+        (&*password_line("ann", ""), "\n", "auth.acl_file has no rules, so all access is denied"),
         (
-            &*hashed("ann", ""),
+            &*password_line("ann", ""),
             "allow all all #\ndeny user ann all secret/#\n",
             "line 2 has no effect, because line 1 already allows the same",
         ),
@@ -234,7 +234,7 @@ fn files_that_do_less_than_they_seem_to_are_told_of() {
 }
 
 #[test]
-fn a_file_that_cannot_serve_says_which_and_why() {
+fn unusable_file_error_names_key_and_cause() {
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().join("passwords");
     let told = |path: &Path| {
@@ -263,7 +263,7 @@ fn a_file_that_cannot_serve_says_which_and_why() {
 #[tokio::test]
 #[expect(deprecated)]
 async fn deprecated_remedy_tells_known_users_from_unknown_ones() {
-    let fixture = Fixture::new(&hashed("ann", "right"), None);
+    let fixture = Fixture::new(&password_line("ann", "right"), None);
     let known = fixture.access.remedy("", Some("ann"), "c1");
     assert!(known.what.starts_with("Give the client its password"), "{}", known.what);
     assert_eq!(known.next, "brokerctl auth reload");

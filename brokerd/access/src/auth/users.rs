@@ -11,10 +11,11 @@ use super::file::BadLine;
 use super::hash::Hash;
 
 /// The hash for unknown users if no user exists. No known password matches it, and the result is ignored.
-const NOBODY: &str = "$argon2id$v=19$m=19456,t=2,p=1$bm9ib2R5IGF0IGFsbA$bm9ib2R5bm9ib2R5bm9ib2R5bm9ib2R5bm9ib2R5bm8";
+const DECOY_HASH: &str =
+    "$argon2id$v=19$m=19456,t=2,p=1$bm9ib2R5IGF0IGFsbA$bm9ib2R5bm9ib2R5bm9ib2R5bm9ib2R5bm9ib2R5bm8";
 
-pub(super) fn nobody() -> Arc<str> {
-    NOBODY.into()
+pub(super) fn decoy_hash() -> Arc<str> {
+    DECOY_HASH.into()
 }
 
 #[derive(Debug, Default)]
@@ -75,7 +76,7 @@ impl Users {
         self.names.len()
     }
 
-    pub(super) fn has(&self, name: &str) -> bool {
+    pub(super) fn contains(&self, name: &str) -> bool {
         self.names.contains_key(name)
     }
 
@@ -88,7 +89,7 @@ impl Users {
     /// an existing user.
     pub(super) fn decoy(&self, number: u64) -> Arc<str> {
         let place = number.checked_rem(self.hashes.len() as u64).and_then(|place| usize::try_from(place).ok());
-        place.and_then(|place| self.hashes.get(place)).cloned().unwrap_or_else(|| NOBODY.into())
+        place.and_then(|place| self.hashes.get(place)).cloned().unwrap_or_else(|| DECOY_HASH.into())
     }
 }
 
@@ -116,7 +117,7 @@ mod tests {
 
     const HASH: &str = "$argon2id$v=19$m=8,t=1,p=1$c29tZXNhbHQ$bm9ib2R5bm9ib2R5bm9ib2R5bm9ib2R5bm9ib2R5bm8";
 
-    fn why(text: &str) -> String {
+    fn parse_error(text: &str) -> String {
         Users::parse(text).expect_err("accepted").to_string()
     }
 
@@ -124,11 +125,14 @@ mod tests {
     fn users_comments_and_empty_lines_are_read() {
         let text = format!("# people\n\nann:{HASH}\n  \t\n  # more\n bob b : {HASH} \n");
         let users = Users::parse(&text).unwrap();
-        assert_eq!((users.len(), users.has("ann"), users.has("bob b"), users.has("people")), (2, true, true, false));
+        assert_eq!(
+            (users.len(), users.contains("ann"), users.contains("bob b"), users.contains("people")),
+            (2, true, true, false)
+        );
     }
 
     #[test]
-    fn a_file_with_one_wrong_line_is_refused_with_its_number() {
+    fn invalid_line_is_reported_with_its_number() {
         let argon2i = HASH.replace("argon2id", "argon2i");
         for (line, wanted) in [
             ("junk", "expected `name:"),
@@ -150,7 +154,7 @@ mod tests {
             (&*format!("bob:{}", HASH.replace("$bm9ib2R5bm9ib2R5bm9ib2R5bm9ib2R5bm9ib2R5bm8", "")), "truncated"),
             ("bob:$1$c2FsdA$aGFzaA", "user `bob`: hashes that begin with `$1$`"),
         ] {
-            let told = why(&format!("ann:{HASH}\n{line}\n"));
+            let told = parse_error(&format!("ann:{HASH}\n{line}\n"));
             assert!(told.starts_with("line 2: ") && told.contains(wanted), "{line}: {told}");
             assert!(!told.contains("hunter2"), "a password in the clear was shown: {told}");
         }
@@ -160,8 +164,8 @@ mod tests {
     fn unknown_user_costs_a_hash_check() {
         let users = Users::parse(&format!("ann:{HASH}\n")).unwrap();
         assert_eq!(&*users.decoy(17), HASH);
-        assert_eq!(&*Users::default().decoy(17), NOBODY);
-        assert!(Hash::parse(NOBODY).is_ok());
+        assert_eq!(&*Users::default().decoy(17), DECOY_HASH);
+        assert!(Hash::parse(DECOY_HASH).is_ok());
     }
 
     proptest! {

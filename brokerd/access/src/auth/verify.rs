@@ -12,39 +12,39 @@ use parking_lot::Mutex;
 use tokio::sync::oneshot;
 
 use super::Denied;
-use super::kept::Kept;
-use super::recent::{Recent, Tag};
-use super::turns::Turns;
+use super::cache_file::CacheFile;
+use super::fair_queue::FairQueue;
+use super::login_cache::{LoginCache, Tag};
 
 /// On a busy machine, a check gets half the CPU time of a thread that serves clients.
-const BEHIND: i32 = 3;
+const NICE_VALUE: i32 = 3;
 /// Wrong passwords are cached, so that a device that repeats an old password costs nothing.
-const WRONG: usize = 65_536;
+const WRONG_CACHE_SIZE: usize = 65_536;
 
 /// Correct passwords to save in one batch, while more checks wait.
-const TOGETHER: usize = 64;
+const SAVE_BATCH_SIZE: usize = 64;
 
 /// Memory that a thread reuses. Allocating 19 MiB takes a third as long as a check.
-pub(super) type Memory = Vec<Block>;
+pub(super) type HashMemory = Vec<Block>;
 
 /// Returns whether the password matches; `None` if it was not checked.
-type Work = Box<dyn FnOnce(&mut Memory) -> Option<bool> + Send>;
+type CheckFn = Box<dyn FnOnce(&mut HashMemory) -> Option<bool> + Send>;
 
 #[derive(Clone)]
 pub(super) struct Verifier(Arc<Shared>);
 
 struct Shared {
-    right: Recent,
-    kept: Option<Kept>,
-    wrong: Recent,
+    correct: LoginCache,
+    cache_file: Option<CacheFile>,
+    wrong: LoginCache,
     threads: usize,
-    most_waiting: usize,
+    max_waiting: usize,
     checks: Mutex<Checks>,
 }
 
 #[derive(Default)]
 struct Checks {
-    turns: Turns<(Tag, Work)>,
+    queue: FairQueue<(Tag, CheckFn)>,
     /// The callers that wait for each check, including the running ones.
     waiting: HashMap<Tag, Vec<oneshot::Sender<Option<bool>>>>,
     threads: usize,
@@ -61,55 +61,55 @@ impl Verifier {
     ) -> Option<Self> {
         let cores = || std::thread::available_parallelism().map_or(1, std::num::NonZero::get);
         let (kept, before) = match directory.filter(|_| remembered > 0) {
-            Some(directory) => Kept::open(directory, remembered).map(|(kept, before)| (Some(kept), before))?,
+            Some(directory) => CacheFile::open(directory, remembered).map(|(kept, before)| (Some(kept), before))?,
             None => (None, Vec::new()),
         };
         let right = match &kept {
-            Some(kept) => Recent::with_key(kept.key(), remembered),
-            None => Recent::new(remembered)?,
+            Some(kept) => LoginCache::with_key(kept.key(), remembered),
+            None => LoginCache::new(remembered)?,
         };
-        before.into_iter().for_each(|tag| right.note(tag));
+        before.into_iter().for_each(|tag| right.add(tag));
         Some(Self(Arc::new(Shared {
-            right,
-            kept,
-            wrong: Recent::new(if remembered == 0 { 0 } else { WRONG })?,
+            correct: right,
+            cache_file: kept,
+            wrong: LoginCache::new(if remembered == 0 { 0 } else { WRONG_CACHE_SIZE })?,
             threads: if threads == 0 { cores() } else { threads },
-            most_waiting,
+            max_waiting: most_waiting,
             checks: Mutex::default(),
         })))
     }
 
     /// The key of a check. `whose` is empty if the hash identifies the user.
     pub(super) fn tag(&self, whose: &str, password: &[u8], hash: &str) -> Tag {
-        self.0.right.tag(whose, password, hash)
+        self.0.correct.tag(whose, password, hash)
     }
 
-    pub(super) fn number(&self, name: &str) -> u64 {
-        self.0.right.number(name)
+    pub(super) fn keyed_hash(&self, name: &str) -> u64 {
+        self.0.correct.keyed_hash(name)
     }
 
-    pub(super) fn is_right(&self, tag: &Tag) -> bool {
-        self.0.right.has(tag)
+    pub(super) fn is_known_correct(&self, tag: &Tag) -> bool {
+        self.0.correct.contains(tag)
     }
 
-    pub(super) fn is_wrong(&self, tag: &Tag) -> bool {
-        self.0.wrong.has(tag)
+    pub(super) fn is_known_wrong(&self, tag: &Tag) -> bool {
+        self.0.wrong.contains(tag)
     }
 
-    pub(super) fn note(&self, tag: Tag) {
-        self.0.right.note(tag);
+    pub(super) fn record_correct(&self, tag: Tag) {
+        self.0.correct.add(tag);
     }
 
-    pub(super) fn hold_on(&self) {
-        self.0.kept.iter().for_each(Kept::hold_on);
+    pub(super) fn renew_key(&self) {
+        self.0.cache_file.iter().for_each(CacheFile::renew_key);
     }
 
     /// Runs a check. The networks of the clients are served round-robin.
-    pub(super) async fn check(&self, tag: Tag, from: Network, work: Work) -> Result<Option<bool>, Denied> {
+    pub(super) async fn check(&self, tag: Tag, from: Network, work: CheckFn) -> Result<Option<bool>, Denied> {
         let (sender, found) = oneshot::channel();
         let begins = {
             let mut checks = self.0.checks.lock();
-            if let Some(known) = self.0.known(&tag) {
+            if let Some(known) = self.0.cached_result(&tag) {
                 return Ok(Some(known)); // cached since the caller's lookup
             }
             if let Some(waiting) = checks.waiting.get_mut(&tag) {
@@ -120,23 +120,23 @@ impl Verifier {
                 checks.waiting.insert(tag, vec![sender]);
                 Some(work)
             } else {
-                if checks.turns.len() >= self.0.most_waiting {
-                    let (given_up, _) = checks.turns.make_room(from).ok_or(Denied::Busy)?;
+                if checks.queue.len() >= self.0.max_waiting {
+                    let (given_up, _) = checks.queue.evict_for(from).ok_or(Denied::Busy)?;
                     checks.waiting.remove(&given_up);
                 }
-                checks.turns.push(from, (tag, work));
+                checks.queue.push(from, (tag, work));
                 checks.waiting.insert(tag, vec![sender]);
                 None
             }
         };
         if let Some(work) = begins {
-            self.begin(tag, work)?;
+            self.spawn_thread(tag, work)?;
         }
         found.await.map_err(|_| Denied::Busy)
     }
 
     /// Runs optional work if a thread is free, and skips it otherwise.
-    pub(super) fn at_leisure(&self, work: impl FnOnce() + Send + 'static) {
+    pub(super) fn run_if_idle(&self, work: impl FnOnce() + Send + 'static) {
         {
             let mut checks = self.0.checks.lock();
             if checks.threads >= self.0.threads {
@@ -144,15 +144,15 @@ impl Verifier {
             }
             checks.threads += 1;
         }
-        let work = move |_: &mut Memory| {
+        let work = move |_: &mut HashMemory| {
             work();
             None
         };
-        let _ = self.begin(Tag::default(), Box::new(work)); // nobody waits for the result
+        let _ = self.spawn_thread(Tag::default(), Box::new(work)); // nobody waits for the result
     }
 
     /// Starts a thread that is already counted.
-    fn begin(&self, tag: Tag, work: Work) -> Result<(), Denied> {
+    fn spawn_thread(&self, tag: Tag, work: CheckFn) -> Result<(), Denied> {
         let shared = self.0.clone();
         let begun = std::thread::Builder::new().name("passwords".into()).spawn(move || shared.run(tag, work));
         begun.map(drop).map_err(|error| {
@@ -166,33 +166,33 @@ impl Verifier {
 }
 
 impl Shared {
-    fn known(&self, tag: &Tag) -> Option<bool> {
-        if self.right.has(tag) { Some(true) } else { self.wrong.has(tag).then_some(false) }
+    fn cached_result(&self, tag: &Tag) -> Option<bool> {
+        if self.correct.contains(tag) { Some(true) } else { self.wrong.contains(tag).then_some(false) }
     }
 
-    fn run(&self, mut tag: Tag, mut work: Work) {
-        lower_priority(BEHIND);
-        let (mut memory, mut right) = (Memory::new(), Vec::new());
+    fn run(&self, mut tag: Tag, mut work: CheckFn) {
+        lower_priority(NICE_VALUE);
+        let (mut memory, mut right) = (HashMemory::new(), Vec::new());
         loop {
             let found = work(&mut memory);
             match found {
                 Some(true) => {
-                    self.right.note(tag);
+                    self.correct.add(tag);
                     right.push(tag);
                 }
-                Some(false) => self.wrong.note(tag),
+                Some(false) => self.wrong.add(tag),
                 None => {}
             }
             let (waiting, next) = {
                 let mut checks = self.checks.lock();
-                let (waiting, next) = (checks.waiting.remove(&tag), checks.turns.pop());
+                let (waiting, next) = (checks.waiting.remove(&tag), checks.queue.pop());
                 checks.threads -= usize::from(next.is_none());
                 (waiting, next)
             };
             for one in waiting.into_iter().flatten() {
                 let _ = one.send(found); // the caller may have gone
             }
-            if let Some(kept) = self.kept.as_ref().filter(|_| next.is_none() || right.len() >= TOGETHER) {
+            if let Some(kept) = self.cache_file.as_ref().filter(|_| next.is_none() || right.len() >= SAVE_BATCH_SIZE) {
                 kept.add(&right);
                 right.clear();
             }
@@ -217,7 +217,7 @@ mod tests {
     }
 
     /// A check that waits until the test sends its result.
-    fn held() -> (SyncSender<Option<bool>>, Work) {
+    fn blocked_check() -> (SyncSender<Option<bool>>, CheckFn) {
         let (tell, told) = sync_channel(1);
         (tell, Box::new(move |_| told.recv().ok().flatten()))
     }
@@ -227,11 +227,11 @@ mod tests {
     }
 
     /// Starts a check, and lets it run until it blocks.
-    async fn begin(
+    async fn start_check(
         verifier: &Verifier,
         name: &str,
         from: u8,
-        work: Work,
+        work: CheckFn,
     ) -> tokio::task::JoinHandle<Result<Option<bool>, Denied>> {
         let (verifier, tag) = (verifier.clone(), tag(verifier, name));
         let check = tokio::spawn(async move { verifier.check(tag, network(from), work).await });
@@ -240,26 +240,28 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn check_is_shared_and_its_answer_found_by_who_comes_back() {
+    async fn equal_checks_run_once_and_are_cached() {
         let verifier = Verifier::new(1, 10, 10, None).unwrap();
-        let (tell, work) = held();
-        let first = begin(&verifier, "ann", 1, work).await;
-        let second = begin(&verifier, "ann", 2, Box::new(|_| unreachable!("it is under way"))).await;
+        let (tell, work) = blocked_check();
+        let first = start_check(&verifier, "ann", 1, work).await;
+        let second = start_check(&verifier, "ann", 2, Box::new(|_| unreachable!("it is under way"))).await;
         first.abort(); // its client gives up
         tell.send(Some(true)).unwrap();
         assert_eq!(second.await.unwrap(), Ok(Some(true)));
-        assert!(verifier.is_right(&tag(&verifier, "ann")) && !verifier.is_right(&tag(&verifier, "bob")));
+        assert!(
+            verifier.is_known_correct(&tag(&verifier, "ann")) && !verifier.is_known_correct(&tag(&verifier, "bob"))
+        );
     }
 
     #[tokio::test]
-    async fn beyond_the_queue_it_is_busy_and_a_flood_gives_way() {
+    async fn full_queue_evicts_the_flooding_network() {
         let verifier = Verifier::new(1, 2, 10, None).unwrap();
-        let (tell, work) = held();
-        let running = begin(&verifier, "running", 1, work).await;
-        let right = || -> Work { Box::new(|_| Some(true)) };
-        let (one, two) = (begin(&verifier, "1", 1, right()).await, begin(&verifier, "2", 1, right()).await);
-        assert_eq!(begin(&verifier, "3", 1, right()).await.await.unwrap(), Err(Denied::Busy));
-        let other = begin(&verifier, "other", 2, right()).await;
+        let (tell, work) = blocked_check();
+        let running = start_check(&verifier, "running", 1, work).await;
+        let right = || -> CheckFn { Box::new(|_| Some(true)) };
+        let (one, two) = (start_check(&verifier, "1", 1, right()).await, start_check(&verifier, "2", 1, right()).await);
+        assert_eq!(start_check(&verifier, "3", 1, right()).await.await.unwrap(), Err(Denied::Busy));
+        let other = start_check(&verifier, "other", 2, right()).await;
         assert_eq!(two.await.unwrap(), Err(Denied::Busy), "the last of the network that has most");
         tell.send(Some(false)).unwrap();
         assert_eq!(running.await.unwrap(), Ok(Some(false)));
@@ -267,13 +269,13 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn what_can_wait_is_left_undone_while_threads_are_busy() {
+    async fn optional_work_is_skipped_while_busy() {
         let verifier = Verifier::new(1, 2, 10, None).unwrap();
-        let (tell, work) = held();
-        let running = begin(&verifier, "running", 1, work).await;
-        verifier.at_leisure(|| unreachable!("a check is under way"));
+        let (tell, work) = blocked_check();
+        let running = start_check(&verifier, "running", 1, work).await;
+        verifier.run_if_idle(|| unreachable!("a check is under way"));
         tell.send(None).unwrap();
         assert_eq!(running.await.unwrap(), Ok(None));
-        assert_eq!(verifier.0.known(&tag(&verifier, "running")), None, "it was not looked at");
+        assert_eq!(verifier.0.cached_result(&tag(&verifier, "running")), None, "it was not looked at");
     }
 }

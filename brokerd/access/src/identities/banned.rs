@@ -7,7 +7,7 @@ use brokerd_config::Network;
 
 use super::{BadName, Key, Kind};
 
-const NO_NETWORK: &str = "is not an address or network, as in 203.0.113.7 or 203.0.113.0/24 (the host bits must be 0)";
+const BAD_NETWORK: &str = "is not an address or network, as in 203.0.113.7 or 203.0.113.0/24 (the host bits must be 0)";
 
 /// The target of a ban. Its text is the name of the row: `ip 203.0.113.0/24`, `user ann`, `client pump-7`.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
@@ -23,7 +23,7 @@ impl Banned {
         match kind {
             "client" | "clientid" => Ok(Self::Client(who.into())),
             "user" | "username" => Ok(Self::User(who.into())),
-            "ip" | "peerhost" | "peerhost_net" => network(who).map(Self::Ip).ok_or_else(|| NO_NETWORK.into()),
+            "ip" | "peerhost" | "peerhost_net" => parse_network(who).map(Self::Ip).ok_or_else(|| BAD_NETWORK.into()),
             _ => Err("the kind must be ip, user or client".into()),
         }
     }
@@ -70,7 +70,7 @@ impl fmt::Display for Banned {
 }
 
 /// Converts an IPv4-mapped address to IPv4. Rejects IPv4-mapped networks, because no client would be in them.
-fn network(text: &str) -> Option<Network> {
+fn parse_network(text: &str) -> Option<Network> {
     if let Ok(address) = text.parse::<IpAddr>() {
         return Some(Network::around(address, u8::MAX));
     }
@@ -85,7 +85,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn whom_a_ban_is_about_has_one_name_whoever_wrote_it() {
+    fn ban_target_has_one_canonical_name() {
         for (kind, who, name) in [
             ("ip", "203.0.113.0/24", "ip 203.0.113.0/24"),
             ("peerhost_net", "203.0.113.7/32", "ip 203.0.113.7"),
@@ -101,7 +101,7 @@ mod tests {
     }
 
     #[test]
-    fn what_would_hold_nobody_is_refused() {
+    fn invalid_ban_target_is_refused() {
         for wrong in ["", "203.0.113.7/24", "203.0.113.*", "::ffff:10.0.0.0/104", "example.org", "10.0.0.0/33"] {
             assert!(Banned::parse("ip", wrong).is_err(), "{wrong}");
         }

@@ -5,7 +5,7 @@ use proto::identities::{Credential, Row};
 use ring::digest::{SHA256, digest};
 
 use super::credential::Kind;
-use super::{Identities, Key, stands};
+use super::{Identities, Key, is_valid_at};
 
 pub const LENGTH: usize = 32;
 
@@ -24,11 +24,11 @@ impl Fingerprints {
     pub fn opens<'r>(&self, row: &'r Row, now: u64) -> Option<&'r Credential> {
         let is_it =
             |one: &Credential| self.0.iter().any(|(kind, print)| one.kind == *kind as i32 && one.check == *print);
-        row.credentials.iter().find(|one| is_it(one) && stands(row, one, now))
+        row.credentials.iter().find(|one| is_it(one) && is_valid_at(row, one, now))
     }
 }
 
-pub(super) fn checks(row: &Row) -> impl Iterator<Item = &[u8]> {
+pub(super) fn fingerprints(row: &Row) -> impl Iterator<Item = &[u8]> {
     let is_one = |one: &&Credential| matches!(one.kind(), Kind::Certificate | Kind::PublicKey) && !one.check.is_empty();
     row.credentials.iter().filter(is_one).map(|one| &*one.check)
 }
@@ -38,7 +38,11 @@ impl Identities {
     #[must_use]
     pub fn holders(&self, tenant: &str, prints: &Fingerprints) -> Vec<Key> {
         let table = self.0.table.read();
-        let found = prints.0.iter().filter(|(_, print)| print.len() == LENGTH).flat_map(|(_, print)| table.with(print));
+        let found = prints
+            .0
+            .iter()
+            .filter(|(_, print)| print.len() == LENGTH)
+            .flat_map(|(_, print)| table.keys_by_fingerprint(print));
         let keys =
             found.filter_map(Key::from_text).filter(|key| key.kind == super::Kind::Identity && *key.tenant == *tenant);
         let mut keys: Vec<Key> = keys.collect();
@@ -49,6 +53,6 @@ impl Identities {
 
     #[must_use]
     pub fn holder_of(&self, check: &[u8]) -> Option<Key> {
-        self.0.table.read().with(check).find_map(Key::from_text)
+        self.0.table.read().keys_by_fingerprint(check).find_map(Key::from_text)
     }
 }

@@ -11,36 +11,36 @@ use proto::identities::{Entries, List, answer, ask};
 use tokio::time::Instant;
 
 use super::Identities;
-use super::peers::{Peers, put};
+use super::peers::{Peers, send_request};
 
 /// The interval between comparisons with a node whose table was equal.
-const PERIOD: Duration = Duration::from_secs(10);
+const COMPARE_INTERVAL: Duration = Duration::from_secs(10);
 /// The interval after a failure, and between attempts to send what a node missed.
-pub(super) const RETRY: Duration = Duration::from_millis(500);
+pub(super) const RETRY_DELAY: Duration = Duration::from_millis(500);
 /// How long a change may be in transit.
-const MOMENT: Duration = Duration::from_secs(1);
+const TRANSIT_TIME: Duration = Duration::from_secs(1);
 /// If the link breaks, the buckets received so far are kept, and other nodes see that. Use few requests, because each
 /// waits for the disk, and any of them may contain a revocation.
-const TOGETHER: usize = BUCKETS / 4;
+const BUCKETS_PER_FETCH: usize = BUCKETS / 4;
 
 impl Identities {
     /// Keeps this table in sync with the other nodes, until dropped.
     pub async fn keep_in_step(&self, peers: Arc<dyn Peers>) {
         // The transfer of a large table must not delay a revocation.
-        tokio::join!(self.keep_comparing(&*peers), self.keep_sending(&peers));
+        tokio::join!(self.compare_loop(&*peers), self.resend_loop(&peers));
     }
 
-    async fn keep_sending(&self, peers: &Arc<dyn Peers>) {
+    async fn resend_loop(&self, peers: &Arc<dyn Peers>) {
         loop {
-            self.send_again(peers).await;
+            self.resend_missed(peers).await;
             tokio::select! {
                 () = peers.changed() => {}
-                () = tokio::time::sleep(RETRY) => {}
+                () = tokio::time::sleep(RETRY_DELAY) => {}
             }
         }
     }
 
-    async fn keep_comparing(&self, peers: &dyn Peers) {
+    async fn compare_loop(&self, peers: &dyn Peers) {
         // For each node: the time of the next comparison, and the buckets that differed at the last one.
         let mut due: HashMap<String, (Instant, Buckets)> = HashMap::new();
         loop {
@@ -48,26 +48,30 @@ impl Identities {
             due.retain(|node, _| up.contains(node)); // a node that returns is compared at once
             for node in up {
                 let (at, former) = due.remove(&node).unwrap_or_else(|| (Instant::now(), Buckets::all()));
-                let next = if at > Instant::now() { (at, former) } else { self.look(peers, &node, &former).await };
+                let next = if at > Instant::now() {
+                    (at, former)
+                } else {
+                    self.compare_and_reschedule(peers, &node, &former).await
+                };
                 due.insert(node, next);
             }
             tokio::select! {
                 () = peers.changed() => {}
-                () = tokio::time::sleep(RETRY) => {}
+                () = tokio::time::sleep(RETRY_DELAY) => {}
             }
         }
     }
 
-    async fn look(&self, peers: &dyn Peers, node: &str, former: &Buckets) -> (Instant, Buckets) {
+    async fn compare_and_reschedule(&self, peers: &dyn Peers, node: &str, former: &Buckets) -> (Instant, Buckets) {
         match self.compare(peers, node, former).await {
             Ok(differing) => {
-                self.0.is_whole.store(true, Ordering::Release);
+                self.0.is_synced.store(true, Ordering::Release);
                 self.0.compared.notify_waiters();
-                (Instant::now() + if differing.is_empty() { PERIOD } else { MOMENT }, differing)
+                (Instant::now() + if differing.is_empty() { COMPARE_INTERVAL } else { TRANSIT_TIME }, differing)
             }
             Err(error) => {
                 tracing::debug!(peer = node, "cannot compare the user database: {error}");
-                (Instant::now() + RETRY, Buckets::all())
+                (Instant::now() + RETRY_DELAY, Buckets::all())
             }
         }
     }
@@ -75,33 +79,33 @@ impl Identities {
     /// Fetches the buckets that differ now and differed before. Returns those that differ for the first time: a change
     /// may be in transit, and listing a bucket reads the whole table.
     pub(super) async fn compare(&self, peers: &dyn Peers, node: &str, former: &Buckets) -> Result<Buckets, String> {
-        let own = self.0.table.read().sums.clone();
-        let answer::What::Sums(theirs) = put(peers, node, ask::What::Compare(own.total)).await? else {
-            return Err(nonsense());
+        let own = self.0.table.read().digests.clone();
+        let answer::What::Sums(theirs) = send_request(peers, node, ask::What::Compare(own.total)).await? else {
+            return Err(version_mismatch());
         };
         if theirs.buckets.is_empty() {
             return Ok(Buckets::default());
         }
         if theirs.buckets.len() != BUCKETS {
-            return Err(nonsense());
+            return Err(version_mismatch());
         }
         let differing = own.differing(&theirs.buckets);
         let staying = differing.common(former);
         if staying.is_empty() {
             return Ok(differing);
         }
-        for part in staying.parts(TOGETHER) {
-            self.take_over(peers, node, &part).await?;
+        for part in staying.parts(BUCKETS_PER_FETCH) {
+            self.fetch_buckets(peers, node, &part).await?;
         }
         Ok(Buckets::default())
     }
 
-    async fn take_over(&self, peers: &dyn Peers, node: &str, buckets: &Buckets) -> Result<(), String> {
+    async fn fetch_buckets(&self, peers: &dyn Peers, node: &str, buckets: &Buckets) -> Result<(), String> {
         let list = async |after| {
             let list = List { buckets: buckets.as_bytes().to_vec(), after };
-            match put(peers, node, ask::What::List(list)).await? {
+            match send_request(peers, node, ask::What::List(list)).await? {
                 answer::What::Entries(page) => Ok(page),
-                _ => Err(nonsense()),
+                _ => Err(version_mismatch()),
             }
         };
         let mut page = list(String::new()).await?;
@@ -110,7 +114,7 @@ impl Identities {
             let is_last = after.is_empty();
             // The other node prepares the next page while this one goes to the disk.
             let next = async { if is_last { Ok(Entries::default()) } else { list(after).await } };
-            let (next, kept) = tokio::join!(next, self.take(entries));
+            let (next, kept) = tokio::join!(next, self.receive_rows(entries));
             if !kept.error.is_empty() {
                 return Err(kept.error);
             }
@@ -125,19 +129,19 @@ impl Identities {
     /// alone.
     #[must_use]
     pub fn is_whole(&self) -> bool {
-        self.0.is_whole.load(Ordering::Acquire)
+        self.0.is_synced.load(Ordering::Acquire)
     }
 
     /// Other nodes exist, and this node has not seen their tables.
-    pub(super) fn note_incomplete(&self) {
-        self.0.is_whole.store(false, Ordering::Release);
+    pub(super) fn mark_unsynced(&self) {
+        self.0.is_synced.store(false, Ordering::Release);
     }
 
     /// Waits until the table is complete, but not forever, because the other nodes may not answer. Call this after the
     /// node has joined its cluster, or has found no other node.
     pub async fn wait_until_whole(&self, patience: Duration) {
         if self.0.peers.get().is_none_or(|peers| peers.up().is_empty()) {
-            self.0.is_whole.store(true, Ordering::Release);
+            self.0.is_synced.store(true, Ordering::Release);
         }
         let compared = self.0.compared.notified();
         if !self.is_whole() && tokio::time::timeout(patience, compared).await.is_err() {
@@ -146,6 +150,6 @@ impl Identities {
     }
 }
 
-fn nonsense() -> String {
+fn version_mismatch() -> String {
     "an answer of another version".to_owned()
 }

@@ -10,55 +10,55 @@ use store::{Batch, DiskSettings, Op, Retained, Settings, Stamp, Store, StoreErro
 use tokio::sync::oneshot;
 
 use super::Identities;
-use super::table::{Ready, Table};
+use super::table::{PreparedRow, Table};
 
-const PAGE: usize = 1000;
+const PAGE_SIZE: usize = 1000;
 /// Free bytes to leave on the disk. Sessions leave more, so a revocation still fits after they have filled the disk.
-const RESERVE: u64 = 16 << 20;
+const RESERVED_BYTES: u64 = 16 << 20;
 
 impl Identities {
     /// Reads the rows in this directory, and stores further changes there. Returns the number of rows.
     pub async fn open(&self, directory: &Path) -> Result<usize, StoreError> {
         let store = open_store(directory)?;
-        let (mut page, mut ready) = (store.scan_retained(None, PAGE).await?, Vec::new());
+        let (mut page, mut ready) = (store.scan_retained(None, PAGE_SIZE).await?, Vec::new());
         loop {
             // Three steps run at the same time: one page is inserted, the next is decoded, and the one after it is
             // read.
             let (rows, after) = (page.items, page.next);
             let reading = async {
                 match after {
-                    Some(after) => store.scan_retained(Some(after), PAGE).await.map(Some),
+                    Some(after) => store.scan_retained(Some(after), PAGE_SIZE).await.map(Some),
                     None => Ok(None),
                 }
             };
-            let decoding = brokerd_base::blocking(move || rows.into_iter().filter_map(decoded).collect());
-            let (next, decoded, ()) = tokio::join!(reading, decoding, async { self.read(ready) });
+            let decoding = brokerd_base::blocking(move || rows.into_iter().filter_map(decode_row).collect());
+            let (next, decoded, ()) = tokio::join!(reading, decoding, async { self.load_rows(ready) });
             ready = decoded.map_err(|error| StoreError::Down(error.to_string()))?;
             match next? {
                 Some(next) => page = next,
                 None => break,
             }
         }
-        self.read(ready);
+        self.load_rows(ready);
         let _ = self.0.store.set(store); // the store is opened once
         Ok(self.len())
     }
 
-    fn read(&self, rows: Vec<Kept>) {
+    fn load_rows(&self, rows: Vec<LoadedRow>) {
         let (mut table, now) = (self.0.table.write(), self.now());
         for (serial, key, ready) in rows {
             table.serial = table.serial.max(serial);
-            table.take(&key, ready, now);
+            table.merge_row(&key, ready, now);
         }
     }
 
     /// Writes the current rows to this node's disk. Rows that are no longer in memory are deleted there.
-    pub(super) async fn keep(&self, keys: &[String]) -> Result<(), StoreError> {
+    pub(super) async fn persist(&self, keys: &[String]) -> Result<(), StoreError> {
         self.write(|table, stamp| {
             let row = |key: &String| {
                 let topic = key.as_str().into();
                 let Some(row) = table.bytes(key) else { return Op::DropRetained { topic, stamp } };
-                put(topic, stamp, row)
+                put_op(topic, stamp, row)
             };
             keys.iter().map(row).collect()
         })
@@ -67,7 +67,7 @@ impl Identities {
 
     /// `None` for a table that is only in memory.
     async fn store(&self) -> Result<Option<&Store>, StoreError> {
-        if let (None, Some(directory)) = (self.0.store.get(), self.0.on_demand.get()) {
+        if let (None, Some(directory)) = (self.0.store.get(), self.0.lazy_directory.get()) {
             let _one_at_a_time = self.0.opening.lock().await;
             if self.0.store.get().is_none() {
                 let directory = directory.clone();
@@ -100,7 +100,7 @@ impl Identities {
 }
 
 fn open_store(directory: &Path) -> Result<Store, StoreError> {
-    let settings = DiskSettings { reserve: RESERVE, ..DiskSettings::new(directory.to_owned()) };
+    let settings = DiskSettings { reserve: RESERVED_BYTES, ..DiskSettings::new(directory.to_owned()) };
     Store::embedded(store::disk(&settings)?, Settings::default())
 }
 
@@ -110,15 +110,15 @@ fn create_store(directory: &Path) -> Result<Store, StoreError> {
     open_store(directory)
 }
 
-pub(super) fn put(key: Box<str>, stamp: Stamp, row: &[u8]) -> Op {
+pub(super) fn put_op(key: Box<str>, stamp: Stamp, row: &[u8]) -> Op {
     let message = Some(Arc::new(Message::new(&key, b"", row)));
     Op::PutRetained { topic: key, stamp, message, expires_at: None }
 }
 
 /// The serial number of the write, the key, and the row.
-type Kept = (u64, Box<str>, Ready);
+type LoadedRow = (u64, Box<str>, PreparedRow);
 
-fn decoded(kept: Retained) -> Option<Kept> {
-    let ready = Ready::new(&kept.topic, kept.message?.payload());
+fn decode_row(kept: Retained) -> Option<LoadedRow> {
+    let ready = PreparedRow::new(&kept.topic, kept.message?.payload());
     Some((kept.stamp.hlc, kept.topic, ready))
 }

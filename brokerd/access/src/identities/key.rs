@@ -1,7 +1,7 @@
 use std::borrow::Cow;
 
 /// In bytes.
-pub const LONGEST: usize = 1024;
+pub const MAX_NAME_LEN: usize = 1024;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub enum Kind {
@@ -50,7 +50,7 @@ impl Kind {
         }
     }
 
-    fn of_letter(letter: char) -> Option<Self> {
+    fn from_letter(letter: char) -> Option<Self> {
         let known = Self::KNOWN.into_iter().find(|kind| kind.letter() == letter);
         known.or_else(|| letter.is_ascii_lowercase().then_some(Self::Later(letter)))
     }
@@ -72,25 +72,25 @@ impl Key {
 
     pub fn of_tenant(kind: Kind, tenant: &str, name: &str) -> Result<Self, BadName> {
         if !tenant.is_empty() {
-            check(tenant)?;
+            check_name(tenant)?;
         }
-        check(name)?;
+        check_name(name)?;
         Ok(Self { kind, tenant: tenant.into(), name: name.into() })
     }
 
     /// The key of an identity, from its [full name](full_name).
-    pub(super) fn of_known(name: &str) -> Result<Self, BadName> {
+    pub(super) fn from_full_name(name: &str) -> Result<Self, BadName> {
         let (tenant, name) = name.split_once('\0').unwrap_or(("", name));
         Self::of_tenant(Kind::Identity, tenant, name)
     }
 
     /// The stored and transmitted form. No name contains the byte 0.
     pub(super) fn to_text(&self) -> String {
-        text(self.kind, &self.tenant, &self.name)
+        key_text(self.kind, &self.tenant, &self.name)
     }
 
     pub(super) fn from_text(text: &str) -> Option<Self> {
-        let kind = Kind::of_letter(text.chars().next()?)?;
+        let kind = Kind::from_letter(text.chars().next()?)?;
         let (tenant, name) = text.get(1..)?.split_once('\0')?;
         Self::of_tenant(kind, tenant, name).ok()
     }
@@ -99,18 +99,18 @@ impl Key {
 /// The full name of a user or client of a tenant. It is unique, because neither MQTT nor the table allows the byte 0 in
 /// a name. Without a tenant, it is the plain name.
 #[must_use]
-pub fn known_as<'a>(tenant: &str, name: &'a str) -> Cow<'a, str> {
+pub fn full_name<'a>(tenant: &str, name: &'a str) -> Cow<'a, str> {
     if tenant.is_empty() { name.into() } else { format!("{tenant}\0{name}").into() }
 }
 
 /// The part of a full name that the client sends, and that rules contain.
 #[must_use]
-pub fn plain(known: &str) -> &str {
+pub fn plain_name(known: &str) -> &str {
     known.split_once('\0').map_or(known, |(_, name)| name)
 }
 
 /// The text of a key for a look-up.
-pub(super) fn text(kind: Kind, tenant: &str, name: &str) -> String {
+pub(super) fn key_text(kind: Kind, tenant: &str, name: &str) -> String {
     let mut text = String::with_capacity(tenant.len() + name.len() + 2);
     text.push(kind.letter());
     text.push_str(tenant);
@@ -123,7 +123,7 @@ pub(super) fn text(kind: Kind, tenant: &str, name: &str) -> String {
 pub enum BadName {
     #[error("a name needs at least one character")]
     Empty,
-    #[error("a name can have at most {LONGEST} bytes")]
+    #[error("a name can have at most {MAX_NAME_LEN} bytes")]
     Long,
     /// An invisible character, with which two names could look the same.
     #[error("the name contains the invisible character U+{:04X}", u32::from(*.0))]
@@ -132,11 +132,11 @@ pub enum BadName {
     Blank,
 }
 
-fn check(name: &str) -> Result<(), BadName> {
+fn check_name(name: &str) -> Result<(), BadName> {
     if name.is_empty() {
         return Err(BadName::Empty);
     }
-    if name.len() > LONGEST {
+    if name.len() > MAX_NAME_LEN {
         return Err(BadName::Long);
     }
     if let Some(hidden) = name.chars().find(|c| c.is_control() || files::is_hidden(*c)) {
@@ -165,10 +165,10 @@ mod tests {
     }
 
     #[test]
-    fn names_that_could_not_be_told_apart_are_refused() {
+    fn confusable_names_are_refused() {
         for (name, why) in [
             ("", BadName::Empty),
-            (&*"x".repeat(LONGEST + 1), BadName::Long),
+            (&*"x".repeat(MAX_NAME_LEN + 1), BadName::Long),
             ("a\0b", BadName::Hidden('\0')),
             ("a\u{1b}[1m", BadName::Hidden('\u{1b}')),
             ("a\u{200b}b", BadName::Hidden('\u{200b}')),

@@ -34,55 +34,55 @@
 //! earliest valid issue time of a user's tokens.
 
 pub mod admins;
+mod auto_bans;
 mod backup;
 mod banned;
 pub mod bans;
-mod bound;
 mod certificate;
 mod changes;
 mod compare;
 mod disk;
-mod join;
 mod key;
+mod merge;
 pub mod orders;
 mod peers;
+mod restricted;
 mod review;
 pub mod rules;
 mod salts;
 mod secret;
-mod soon;
-mod standing;
 mod table;
 #[cfg(test)]
 pub(crate) mod tests;
 mod thread;
 pub mod tokens;
-mod uses;
+mod usage;
+mod validity;
 
 use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, OnceLock};
 
-pub use backup::{Kept, Restoring, is_key};
+pub use backup::{BackupRow, Restoring, is_key};
 pub use banned::Banned;
-pub use bound::{bound, groups, is_bound};
 use brokerd_base::registry::Clock;
 pub use certificate::{Fingerprints, LENGTH as FINGERPRINT};
-pub use key::{BadName, EVERYBODY, Key, Kind, LONGEST, known_as, plain};
-pub use orders::{New, Overlap, Refusal};
+pub use key::{BadName, EVERYBODY, Key, Kind, MAX_NAME_LEN, full_name, plain_name};
+pub use orders::{NewCredential, Overlap, Refusal};
 use parking_lot::RwLock;
-pub use peers::{Peers, off};
+pub use peers::{Peers, disabled_response};
 pub use proto::identities::{About, Credential, Row, Stamp, credential};
+pub use restricted::{groups, is_restricted, mark_restricted};
 pub use review::Review;
-pub use secret::{Secret, id_of, new_id};
-pub use standing::{end, is_disabled, is_there, opened_by, stands};
+pub use secret::{Secret, new_id, secret_id};
 use store::Store;
 use table::Table;
 use tokio::sync::Notify;
-use uses::Uses;
+use usage::UsageQueue;
+pub use validity::{expiry_of, is_disabled, is_valid_at, match_secret, row_exists};
 
 pub const VERSION: u32 = 1;
 /// How long to report that a name was created twice, in microseconds.
-const TOLD: u64 = 24 * 3600 * 1_000_000;
+const DUPLICATE_REPORT_MICROS: u64 = 24 * 3600 * 1_000_000;
 
 /// The table of this node. Cheap to clone.
 #[derive(Clone)]
@@ -96,16 +96,16 @@ struct Shared {
     table: RwLock<Table>,
     store: OnceLock<Store>,
     /// The directory of a store that the first write creates, and the lock for that.
-    on_demand: OnceLock<std::path::PathBuf>,
+    lazy_directory: OnceLock<std::path::PathBuf>,
     opening: tokio::sync::Mutex<()>,
     /// See [`Identities::wait_until_used`].
     used: Notify,
     thread: OnceLock<brokerd_base::BackgroundThread>,
-    uses: Uses,
-    soon: soon::QueuedBans,
+    usage: UsageQueue,
+    queued_bans: auto_bans::QueuedBans,
     peers: OnceLock<Arc<dyn Peers>>,
-    missed: peers::Missed,
-    is_whole: AtomicBool,
+    missed: peers::MissedRows,
+    is_synced: AtomicBool,
     compared: Notify,
     /// Allows one review of the connections at a time. When a caller gets the lock, the previous review has closed its
     /// connections.
@@ -113,7 +113,7 @@ struct Shared {
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Heard {
+pub struct NodeResult {
     pub node: String,
     /// Why the node has not stored the change; `None` if it has.
     pub error: Option<String>,
@@ -121,7 +121,7 @@ pub struct Heard {
 }
 
 /// The results of a change: this node first, then the others that were up.
-pub type Told = Vec<Heard>;
+pub type NodeResults = Vec<NodeResult>;
 
 impl std::fmt::Debug for Identities {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
@@ -140,15 +140,15 @@ impl Identities {
             clock,
             table: RwLock::default(),
             store: OnceLock::new(),
-            on_demand: OnceLock::new(),
+            lazy_directory: OnceLock::new(),
             opening: tokio::sync::Mutex::default(),
             used: Notify::new(),
             thread: OnceLock::new(),
-            uses: Uses::default(),
-            soon: soon::QueuedBans::default(),
+            usage: UsageQueue::default(),
+            queued_bans: auto_bans::QueuedBans::default(),
             peers: OnceLock::new(),
-            missed: peers::Missed::default(),
-            is_whole: AtomicBool::new(true),
+            missed: peers::MissedRows::default(),
+            is_synced: AtomicBool::new(true),
             compared: Notify::new(),
             reviewer: tokio::sync::Mutex::default(),
         }))
@@ -156,7 +156,7 @@ impl Identities {
 
     /// Sends changes to these nodes from now on. Call this once, before the first change.
     pub fn share_with(&self, peers: Arc<dyn Peers>) {
-        self.note_incomplete();
+        self.mark_unsynced();
         let _ = self.0.peers.set(peers);
     }
 
@@ -180,13 +180,13 @@ impl Identities {
     /// `None` if the row is missing or deleted.
     #[must_use]
     pub fn get(&self, key: &Key) -> Option<Row> {
-        self.0.table.read().get(&key.to_text()).filter(is_there)
+        self.0.table.read().get(&key.to_text()).filter(row_exists)
     }
 
     /// Increases with every change of a group, or of the rules for all clients.
     #[must_use]
     pub fn version_of_groups(&self) -> u64 {
-        self.0.table.read().groups
+        self.0.table.read().groups_version
     }
 
     /// Whether there may be rules for client ids, for user names or for everybody.
@@ -199,10 +199,10 @@ impl Identities {
     /// discarded.
     #[must_use]
     pub fn made_twice(&self) -> Vec<String> {
-        let since = self.now().saturating_sub(TOLD);
+        let since = self.now().saturating_sub(DUPLICATE_REPORT_MICROS);
         let mut table = self.0.table.write();
-        table.twice.retain(|_, heard| *heard > since);
-        table.twice.keys().filter_map(|text| Key::from_text(text)).map(|key| key.name.into()).collect()
+        table.duplicates.retain(|_, heard| *heard > since);
+        table.duplicates.keys().filter_map(|text| Key::from_text(text)).map(|key| key.name.into()).collect()
     }
 
     #[must_use]
@@ -214,23 +214,23 @@ impl Identities {
     #[must_use]
     pub fn named(&self, kind: Kind, name: &str) -> Option<Row> {
         let (tenant, name) = name.split_once('\0').unwrap_or(("", name));
-        self.0.table.read().get(&key::text(kind, tenant, name)).filter(is_there)
+        self.0.table.read().get(&key::key_text(kind, tenant, name)).filter(row_exists)
     }
 
     /// A page of rows after the name `after`, and the name to continue after; `None` on the last page. A page with
     /// fewer rows need not be the last.
     #[must_use]
     pub fn page(&self, kind: Kind, tenant: &str, after: &str, limit: usize) -> (Vec<(Key, Row)>, Option<String>) {
-        self.behind(&key::text(kind, tenant, ""), after, limit)
+        self.page_by_prefix(&key::key_text(kind, tenant, ""), after, limit)
     }
 
     /// Like [`Self::page`], for all keys with this prefix.
-    fn behind(&self, prefix: &str, after: &str, limit: usize) -> (Vec<(Key, Row)>, Option<String>) {
+    fn page_by_prefix(&self, prefix: &str, after: &str, limit: usize) -> (Vec<(Key, Row)>, Option<String>) {
         let (table, mut rows) = (self.0.table.read(), Vec::new());
-        for (steps, (text, row)) in table.behind(prefix, &format!("{prefix}{after}")).enumerate() {
+        for (steps, (text, row)) in table.scan_prefix(prefix, &format!("{prefix}{after}")).enumerate() {
             let row = table::decode(row);
-            rows.extend(Key::from_text(text).filter(|_| is_there(&row)).map(|key| (key, row)));
-            if rows.len() >= limit.max(1) || steps >= table::STEPS {
+            rows.extend(Key::from_text(text).filter(|_| row_exists(&row)).map(|key| (key, row)));
+            if rows.len() >= limit.max(1) || steps >= table::MAX_ROWS_PER_LOCK {
                 return (rows, text.get(prefix.len()..).map(str::to_owned));
             }
         }

@@ -5,15 +5,15 @@ use proto::identities::credential::{Fate, Kind};
 use proto::identities::{About, Credential, Hold, Row, Stamp};
 
 use super::VERSION;
-use super::standing::{end, is_disabled, is_over, is_there, stands};
+use super::validity::{expiry_of, is_disabled, is_obsolete, is_valid_at, row_exists};
 
-pub const CREDENTIALS: usize = 4;
+pub const MAX_CREDENTIALS: usize = 4;
 /// Lower than the limit on credentials, because each password costs a slow check.
-pub const PASSWORDS: usize = 2;
+pub const MAX_PASSWORDS: usize = 2;
 /// The number of ended credentials to remember, so that the other side of a network partition cannot revive them.
-const REMEMBERED: usize = 8;
+const ENDED_TO_KEEP: usize = 8;
 /// Includes ended credentials, which cannot be dropped while an older one is valid.
-const LIMIT: usize = 64;
+const MAX_ROW_CREDENTIALS: usize = 64;
 
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Refusal {
@@ -24,7 +24,7 @@ pub enum Refusal {
     /// No credential has this id, or it is revoked.
     #[error("it has no active credential `{0}`")]
     NoCredential(String),
-    #[error("the limit is {CREDENTIALS} credentials, of which {PASSWORDS} may be passwords: revoke one first")]
+    #[error("the limit is {MAX_CREDENTIALS} credentials, of which {MAX_PASSWORDS} may be passwords: revoke one first")]
     TooMany,
     /// There is no earlier credential to return to.
     #[error("no rotation to roll back: the old credential is revoked, or expired more than 7 days ago")]
@@ -41,7 +41,7 @@ pub enum Refusal {
 }
 
 #[derive(Clone, Debug, Default)]
-pub struct New {
+pub struct NewCredential {
     /// See [`super::Secret`].
     pub id: String,
     pub kind: Kind,
@@ -66,7 +66,7 @@ pub struct Overlap {
 }
 
 pub fn make(row: &mut Row, stamp: Stamp, about: About) -> Result<(), Refusal> {
-    if is_there(row) {
+    if row_exists(row) {
         return Err(Refusal::Taken);
     }
     let after = row.made;
@@ -76,14 +76,14 @@ pub fn make(row: &mut Row, stamp: Stamp, about: About) -> Result<(), Refusal> {
 }
 
 pub fn delete(row: &mut Row) -> Result<(), Refusal> {
-    there(row)?;
+    check_editable(row)?;
     row.deleted = true;
     Ok(())
 }
 
 /// Replaces `about`. Fails if the row was edited after the stamp `seen`. `None` always replaces it.
 pub fn edit(row: &mut Row, stamp: Stamp, about: About, seen: Option<Stamp>) -> Result<(), Refusal> {
-    there(row)?;
+    check_editable(row)?;
     if seen.is_some() && seen != row.edited {
         return Err(Refusal::Changed);
     }
@@ -91,19 +91,19 @@ pub fn edit(row: &mut Row, stamp: Stamp, about: About, seen: Option<Stamp>) -> R
     Ok(())
 }
 
-pub fn add(row: &mut Row, stamp: Stamp, new: New) -> Result<(), Refusal> {
-    there(row)?;
+pub fn add(row: &mut Row, stamp: Stamp, new: NewCredential) -> Result<(), Refusal> {
+    check_editable(row)?;
     let now = stamp.hlc;
-    sum_up(row, now)?;
-    let standing: Vec<&Credential> = row.credentials.iter().filter(|one| !is_over(row, one, now)).collect();
+    compact(row, now)?;
+    let standing: Vec<&Credential> = row.credentials.iter().filter(|one| !is_obsolete(row, one, now)).collect();
     let passwords = standing.iter().filter(|one| one.kind == Kind::Password as i32).count();
     let is_password = new.kind == Kind::Password;
-    if standing.len() >= CREDENTIALS || is_password && passwords >= PASSWORDS {
+    if standing.len() >= MAX_CREDENTIALS || is_password && passwords >= MAX_PASSWORDS {
         return Err(Refusal::TooMany);
     }
     let overlap = new.replaces.unwrap_or_default();
     let replaces = match new.replaces {
-        Some(_) => standing.iter().filter(|one| stands(row, one, now)).map(|one| one.id.clone()).collect(),
+        Some(_) => standing.iter().filter(|one| is_valid_at(row, one, now)).map(|one| one.id.clone()).collect(),
         None => Vec::new(),
     };
     row.credentials.push(Credential {
@@ -136,7 +136,7 @@ pub fn drop_unused(row: &mut Row, label: &str) {
 }
 
 pub fn revoke(row: &mut Row, id: Option<&str>) -> Result<(), Refusal> {
-    there(row)?;
+    check_editable(row)?;
     let revoked = Fate::Revoked as i32;
     let Some(id) = id else {
         row.credentials.iter_mut().for_each(|one| one.fate = revoked);
@@ -149,10 +149,10 @@ pub fn revoke(row: &mut Row, id: Option<&str>) -> Result<(), Refusal> {
 
 /// Undoes the last rotation: the old credentials stay, and the new one is revoked. Returns the id of the new one.
 pub fn roll_back(row: &mut Row, stamp: Stamp) -> Result<String, Refusal> {
-    there(row)?;
+    check_editable(row)?;
     let is_left = |id: &String| {
         let old = row.credentials.iter().find(|one| one.id == *id);
-        old.is_some_and(|old| !is_over(row, old, stamp.hlc))
+        old.is_some_and(|old| !is_obsolete(row, old, stamp.hlc))
     };
     let is_last = |one: &Credential| one.fate == Fate::Stands as i32 && one.replaces.iter().any(is_left);
     let place = row.credentials.iter().rposition(is_last).ok_or(Refusal::NoRotation)?;
@@ -161,7 +161,7 @@ pub fn roll_back(row: &mut Row, stamp: Stamp) -> Result<String, Refusal> {
 }
 
 pub fn disable(row: &mut Row, stamp: Stamp) -> Result<(), Refusal> {
-    there(row)?;
+    check_editable(row)?;
     if is_disabled(row) {
         return Ok(());
     }
@@ -174,13 +174,13 @@ pub fn disable(row: &mut Row, stamp: Stamp) -> Result<(), Refusal> {
 
 /// Undoes every `disable` that this node knows of.
 pub fn enable(row: &mut Row) -> Result<(), Refusal> {
-    there(row)?;
+    check_editable(row)?;
     row.holds.iter_mut().for_each(|hold| hold.lifted = hold.since);
     Ok(())
 }
 
 /// Records the first use of a credential. Returns whether it was the first.
-pub fn adopt(row: &mut Row, stamp: Stamp, id: &str) -> bool {
+pub fn record_first_use(row: &mut Row, stamp: Stamp, id: &str) -> bool {
     let found = row.credentials.iter_mut().find(|one| one.id == id && one.adopted == 0);
     let is_news = found.is_some();
     found.into_iter().for_each(|one| one.adopted = stamp.hlc);
@@ -192,19 +192,20 @@ pub fn adopt(row: &mut Row, stamp: Stamp, id: &str) -> bool {
 pub fn rehash(row: &mut Row, id: &str, hash: Vec<u8>) -> bool {
     let is_it = |one: &&mut Credential| one.id == id && one.kind == Kind::Password as i32 && !one.check.is_empty();
     let Some(one) = row.credentials.iter_mut().find(is_it) else { return false };
-    (one.origin, one.rehashed) = (origin(&one.check), hash);
+    (one.origin, one.rehashed) = (origin_digest(&one.check), hash);
     true
 }
 
 /// Applies an import to an existing row. A repeated import changes nothing, and a disabled identity stays disabled.
-pub fn replace(row: &mut Row, stamp: Stamp, about: About, new: Option<New>) -> Result<(), Refusal> {
-    there(row)?;
+pub fn replace(row: &mut Row, stamp: Stamp, about: About, new: Option<NewCredential>) -> Result<(), Refusal> {
+    check_editable(row)?;
     if row.about.as_ref() != Some(&about) {
         edit(row, stamp, about, None)?;
     }
     let Some(new) = new else { return Ok(()) };
-    let is_it =
-        |one: &Credential| stands(row, one, stamp.hlc) && (one.check == new.check || one.origin == origin(&new.check));
+    let is_it = |one: &Credential| {
+        is_valid_at(row, one, stamp.hlc) && (one.check == new.check || one.origin == origin_digest(&new.check))
+    };
     if row.credentials.iter().any(is_it) {
         return Ok(());
     }
@@ -212,41 +213,42 @@ pub fn replace(row: &mut Row, stamp: Stamp, about: About, new: Option<New>) -> R
     add(row, stamp, new)
 }
 
-fn origin(check: &[u8]) -> u64 {
+fn origin_digest(check: &[u8]) -> u64 {
     let digest = ring::digest::digest(&ring::digest::SHA256, check);
     u64::from_be_bytes(digest.as_ref().first_chunk::<8>().copied().unwrap_or_default())
 }
 
-fn there(row: &Row) -> Result<(), Refusal> {
+fn check_editable(row: &Row) -> Result<(), Refusal> {
     if row.version > VERSION {
         return Err(Refusal::Later);
     }
-    if is_there(row) { Ok(()) } else { Err(Refusal::Unknown) }
+    if row_exists(row) { Ok(()) } else { Err(Refusal::Unknown) }
 }
 
 /// Limits the ended credentials in a row. Those older than all valid ones are replaced by one time, `floor`.
-fn sum_up(row: &mut Row, now: u64) -> Result<(), Refusal> {
-    let over: Vec<usize> = (0..row.credentials.len()).filter(|at| is_over(row, &row.credentials[*at], now)).collect();
-    let oldest = row.credentials.iter().filter(|one| !is_over(row, one, now)).map(|one| one.made).min();
+fn compact(row: &mut Row, now: u64) -> Result<(), Refusal> {
+    let over: Vec<usize> =
+        (0..row.credentials.len()).filter(|at| is_obsolete(row, &row.credentials[*at], now)).collect();
+    let oldest = row.credentials.iter().filter(|one| !is_obsolete(row, one, now)).map(|one| one.made).min();
     let below: Vec<u64> = over
         .iter()
         .map(|at| row.credentials[*at].made)
         .filter(|made| oldest.is_none_or(|oldest| *made < oldest))
         .collect();
-    if let Some(last) = below.len().checked_sub(REMEMBERED + 1) {
+    if let Some(last) = below.len().checked_sub(ENDED_TO_KEEP + 1) {
         row.floor = row.floor.max(below[last]);
     }
     row.credentials.retain(|one| one.made > row.floor);
-    if row.credentials.len() >= LIMIT {
+    if row.credentials.len() >= MAX_ROW_CREDENTIALS {
         return Err(Refusal::Wrong(format!(
-            "the limit of {LIMIT} expired credentials is reached while an older one is active: revoke the older one \
+            "the limit of {MAX_ROW_CREDENTIALS} expired credentials is reached while an older one is active: revoke the older one \
              first"
         )));
     }
     Ok(())
 }
 
-pub(super) fn next_end(row: &Row, now: u64) -> Option<u64> {
+pub(super) fn next_expiry(row: &Row, now: u64) -> Option<u64> {
     let standing = row.credentials.iter().filter(|one| one.fate == Fate::Stands as i32);
-    standing.filter_map(|one| end(row, one)).filter(|end| *end > now).min()
+    standing.filter_map(|one| expiry_of(row, one)).filter(|end| *end > now).min()
 }

@@ -13,17 +13,17 @@ use prost::Message;
 use proto::identities::{Answer, Ask, Entries, Entry, Kept, Sums, answer, ask};
 use tokio::task::JoinSet;
 
-use super::changes::TURN;
-use super::table::Ready;
-use super::{Heard, Identities, Told};
+use super::changes::ROWS_PER_YIELD;
+use super::table::PreparedRow;
+use super::{Identities, NodeResult, NodeResults};
 
 const TIMEOUT: Duration = Duration::from_secs(2);
 /// The bytes of rows in a request or a response.
-pub(super) const BYTES: usize = 256 << 10;
+pub(super) const MAX_MESSAGE_BYTES: usize = 256 << 10;
 /// How often one response takes the lock. Other tasks can run in between.
-const LOOKS: usize = 64;
+const MAX_SCANS: usize = 64;
 /// The limit for each node. The node finds further missed rows by comparing tables.
-const MISSED: usize = 65_536;
+const MAX_MISSED_ROWS: usize = 65_536;
 
 pub trait Peers: Send + Sync {
     fn up(&self) -> Vec<String>;
@@ -32,9 +32,9 @@ pub trait Peers: Send + Sync {
     fn changed(&self) -> Boxed<'_, ()>;
 }
 
-pub(super) type Missed = Mutex<BTreeMap<String, BTreeSet<String>>>;
+pub(super) type MissedRows = Mutex<BTreeMap<String, BTreeSet<String>>>;
 
-pub(super) async fn put(peers: &dyn Peers, node: &str, what: ask::What) -> Result<answer::What, String> {
+pub(super) async fn send_request(peers: &dyn Peers, node: &str, what: ask::What) -> Result<answer::What, String> {
     let question = Ask { what: Some(what) }.encode_to_vec().into();
     let answered = tokio::time::timeout(TIMEOUT, peers.ask(node, question, TIMEOUT)).await;
     let bytes = answered.map_err(|_| format!("no answer in {} s", TIMEOUT.as_secs()))??;
@@ -44,19 +44,19 @@ pub(super) async fn put(peers: &dyn Peers, node: &str, what: ask::What) -> Resul
 
 /// The response to any request on a node without a user database. It reveals nothing.
 #[must_use]
-pub fn off() -> Bytes {
+pub fn disabled_response() -> Bytes {
     Answer { what: Some(answer::What::Sums(Sums::default())) }.encode_to_vec().into()
 }
 
 impl Identities {
-    pub(super) async fn push(&self, keys: &[String]) -> Told {
-        let Some(peers) = self.0.peers.get().filter(|_| !keys.is_empty()) else { return Told::new() };
+    pub(super) async fn push(&self, keys: &[String]) -> NodeResults {
+        let Some(peers) = self.0.peers.get().filter(|_| !keys.is_empty()) else { return NodeResults::new() };
         let mut asking = JoinSet::new();
         for node in peers.up() {
             let (table, peers, keys) = (self.clone(), peers.clone(), keys.to_vec());
             asking.spawn(brokerd_base::boxed(async move { table.send(&*peers, node, keys).await }));
         }
-        let mut told = Told::new();
+        let mut told = NodeResults::new();
         while let Some(heard) = asking.join_next().await {
             told.extend(heard.ok());
         }
@@ -64,12 +64,12 @@ impl Identities {
         told
     }
 
-    async fn send(&self, peers: &dyn Peers, node: String, keys: Vec<String>) -> Heard {
-        let mut heard = Heard { node, error: None, closed: 0 };
+    async fn send(&self, peers: &dyn Peers, node: String, keys: Vec<String>) -> NodeResult {
+        let mut heard = NodeResult { node, error: None, closed: 0 };
         let mut keys = keys.as_slice();
         while !keys.is_empty() {
-            let (entries, rest) = self.entries(keys);
-            match put(peers, &heard.node, ask::What::Keep(Entries { entries, next: String::new() })).await {
+            let (entries, rest) = self.next_batch(keys);
+            match send_request(peers, &heard.node, ask::What::Keep(Entries { entries, next: String::new() })).await {
                 Ok(answer::What::Kept(kept)) if kept.error.is_empty() => heard.closed += kept.closed,
                 Ok(answer::What::Kept(kept)) => heard.error = Some(kept.error),
                 Ok(answer::What::Sums(_)) => {
@@ -82,7 +82,7 @@ impl Identities {
             if heard.error.is_some() {
                 let mut missed = self.0.missed.lock();
                 let missed = missed.entry(heard.node.clone()).or_default();
-                missed.extend(keys.iter().take(MISSED.saturating_sub(missed.len())).cloned());
+                missed.extend(keys.iter().take(MAX_MISSED_ROWS.saturating_sub(missed.len())).cloned());
                 return heard;
             }
             keys = rest;
@@ -91,10 +91,10 @@ impl Identities {
     }
 
     /// The current content of the first rows, as many as fit into one message, and the keys of the rest.
-    fn entries<'k>(&self, keys: &'k [String]) -> (Vec<Entry>, &'k [String]) {
+    fn next_batch<'k>(&self, keys: &'k [String]) -> (Vec<Entry>, &'k [String]) {
         let (table, mut entries, mut size) = (self.0.table.read(), Vec::new(), 0);
         for (at, key) in keys.iter().enumerate() {
-            if size >= BYTES {
+            if size >= MAX_MESSAGE_BYTES {
                 return (entries, &keys[at..]);
             }
             if let Some(row) = table.bytes(key) {
@@ -105,7 +105,7 @@ impl Identities {
         (entries, &[])
     }
 
-    pub(super) async fn send_again(&self, peers: &Arc<dyn Peers>) {
+    pub(super) async fn resend_missed(&self, peers: &Arc<dyn Peers>) {
         let up = peers.up();
         let missed: Vec<(String, BTreeSet<String>)> = {
             let mut missed = self.0.missed.lock();
@@ -117,37 +117,37 @@ impl Identities {
     }
 
     /// Merges rows of another node. Returns when they are on disk, and the affected connections are closed.
-    pub(super) async fn take(&self, entries: Vec<Entry>) -> Kept {
+    pub(super) async fn receive_rows(&self, entries: Vec<Entry>) -> Kept {
         let now = self.now();
         let mut news = Vec::new();
-        for some in entries.chunks(TURN) {
-            news.extend(self.take_some(some, now));
+        for some in entries.chunks(ROWS_PER_YIELD) {
+            news.extend(self.merge_rows(some, now));
             tokio::task::yield_now().await;
         }
-        let (kept, closed) = tokio::join!(self.keep(&news), self.review());
+        let (kept, closed) = tokio::join!(self.persist(&news), self.review());
         Kept { error: kept.err().map(|error| error.to_string()).unwrap_or_default(), closed }
     }
 
     /// Returns the keys of the rows that changed.
-    fn take_some(&self, entries: &[Entry], now: u64) -> Vec<String> {
+    fn merge_rows(&self, entries: &[Entry], now: u64) -> Vec<String> {
         let named = entries.iter().filter(|entry| super::Key::from_text(&entry.key).is_some());
-        let ready: Vec<_> = named.map(|entry| (&entry.key, Ready::new(&entry.key, &*entry.row))).collect();
+        let ready: Vec<_> = named.map(|entry| (&entry.key, PreparedRow::new(&entry.key, &*entry.row))).collect();
         let mut table = self.0.table.write();
-        ready.into_iter().filter_map(|(key, ready)| table.take(key, ready, now).then(|| key.clone())).collect()
+        ready.into_iter().filter_map(|(key, ready)| table.merge_row(key, ready, now).then(|| key.clone())).collect()
     }
 
     pub async fn answer(&self, question: Bytes) -> Bytes {
         // Runs to completion even if the response is too late, because affected connections are looked up only once.
         let table = self.clone();
-        let answered = self.spawn(async move { table.answer_here(question).await });
+        let answered = self.spawn(async move { table.handle_request(question).await });
         answered.await.unwrap_or_default() // a panic there is already in the log
     }
 
-    async fn answer_here(&self, question: Bytes) -> Bytes {
+    async fn handle_request(&self, question: Bytes) -> Bytes {
         let what = match Ask::decode(question).ok().and_then(|ask| ask.what) {
-            Some(ask::What::Keep(entries)) => Some(answer::What::Kept(self.take(entries.entries).await)),
+            Some(ask::What::Keep(entries)) => Some(answer::What::Kept(self.receive_rows(entries.entries).await)),
             Some(ask::What::Compare(total)) => {
-                let sums = self.0.table.read().sums.clone();
+                let sums = self.0.table.read().digests.clone();
                 if sums.total != total {
                     self.0.used.notify_one();
                 }
@@ -165,13 +165,13 @@ impl Identities {
 
     async fn list(&self, buckets: &Buckets, mut after: String) -> Entries {
         let (mut entries, mut size) = (Vec::new(), 0);
-        for _ in 0..LOOKS {
-            let (found, next) = self.0.table.read().of_buckets(buckets, &after, BYTES - size);
+        for _ in 0..MAX_SCANS {
+            let (found, next) = self.0.table.read().scan_buckets(buckets, &after, MAX_MESSAGE_BYTES - size);
             size += found.iter().map(|entry| entry.key.len() + entry.row.len()).sum::<usize>();
             entries.extend(found);
             let Some(next) = next else { return Entries { entries, next: String::new() } };
             after = next.into();
-            if size >= BYTES {
+            if size >= MAX_MESSAGE_BYTES {
                 break;
             }
             tokio::task::yield_now().await;

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use brokerd_base::registry::Boxed;
 
-use super::{Identities, Key, Kind, known_as, tokens};
+use super::{Identities, Key, Kind, full_name, tokens};
 
 /// The interval between checks for ended credentials.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
@@ -42,14 +42,14 @@ impl Identities {
 
     /// Closes the connections that recent changes no longer allow. Returns their number.
     pub(super) async fn review(&self) -> u64 {
-        if self.0.table.read().lessened.is_empty() && self.0.reviewer.try_lock().is_ok() {
+        if self.0.table.read().needs_review.is_empty() && self.0.reviewer.try_lock().is_ok() {
             return 0;
         }
         let reviewer = self.0.reviewer.lock().await;
-        let lessened = std::mem::take(&mut self.0.table.write().lessened);
+        let lessened = std::mem::take(&mut self.0.table.write().needs_review);
         let Some(reviewer) = reviewer.as_ref().filter(|_| !lessened.is_empty()) else { return 0 };
         let keys: Vec<Key> = lessened.iter().filter_map(|text| Key::from_text(text)).collect();
-        let is_ban = |key: &Key| key.kind == Kind::Ban && tokens::holder(key).is_none();
+        let is_ban = |key: &Key| key.kind == Kind::Ban && tokens::token_owner(key).is_none();
         let banned = if keys.iter().any(is_ban) { reviewer.review_banned().await } else { 0 };
         if keys.iter().any(|key| matches!(key.kind, Kind::Group | Kind::Everybody | Kind::Rule)) {
             return banned + reviewer.review_all().await;
@@ -58,8 +58,8 @@ impl Identities {
         let client_ids: HashSet<Box<str>> = client_ids.map(|key| key.name.clone()).collect();
         let of_clients = if client_ids.is_empty() { 0 } else { reviewer.review_clients(client_ids).await };
         let name = |key: &Key| match key.kind {
-            Kind::Identity | Kind::UserName => Some(known_as(&key.tenant, &key.name).into()),
-            _ => tokens::holder(key),
+            Kind::Identity | Kind::UserName => Some(full_name(&key.tenant, &key.name).into()),
+            _ => tokens::token_owner(key),
         };
         let names: HashSet<Box<str>> = keys.iter().filter_map(name).collect();
         banned + of_clients + if names.is_empty() { 0 } else { reviewer.review(names).await }
@@ -73,11 +73,11 @@ impl Identities {
             let (forgotten, has_ended) = {
                 let mut table = self.0.table.write();
                 // Each change starts its own review, which counts the closed connections.
-                let is_reviewed = table.lessened.is_empty();
-                (table.look_at_ends(now), is_reviewed && !table.lessened.is_empty())
+                let is_reviewed = table.needs_review.is_empty();
+                (table.process_expiries(now), is_reviewed && !table.needs_review.is_empty())
             };
             if !forgotten.is_empty()
-                && let Err(error) = self.keep(&forgotten).await
+                && let Err(error) = self.persist(&forgotten).await
             {
                 tracing::warn!("cannot remove expired bans from disk: {error}");
             }

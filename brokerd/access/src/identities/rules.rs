@@ -13,8 +13,8 @@ use prost::Message;
 use proto::identities::{Ask, ask};
 use tokio::task::JoinSet;
 
-use super::compare::RETRY;
-use super::{Identities, Key, Kind, Peers, is_there, table};
+use super::compare::RETRY_DELAY;
+use super::{Identities, Key, Kind, Peers, row_exists, table};
 
 /// Whether a row of a backup belongs to the table of rules.
 #[must_use]
@@ -41,7 +41,7 @@ pub fn unwrap(question: &Bytes) -> Option<Bytes> {
 impl Identities {
     /// Stores the rows in this directory, which the first row creates.
     pub fn open_on_demand(&self, directory: PathBuf) {
-        let _ = self.0.on_demand.set(directory);
+        let _ = self.0.lazy_directory.set(directory);
     }
 
     /// The id and the definition of each rule, ordered by id.
@@ -49,10 +49,10 @@ impl Identities {
     pub fn rules(&self) -> Vec<(Box<str>, String)> {
         let (table, prefix) = (self.0.table.read(), Kind::Rule.letter().to_string());
         let rule = |(key, row)| {
-            let row = Some(table::decode(row)).filter(is_there)?;
+            let row = Some(table::decode(row)).filter(row_exists)?;
             Some((Key::from_text(key)?.name, row.about?.definition))
         };
-        table.behind(&prefix, "").filter_map(rule).collect()
+        table.scan_prefix(&prefix, "").filter_map(rule).collect()
     }
 
     /// Completes when this table has a row, or learns that a peer's table differs. A node with rows compares its table
@@ -68,7 +68,7 @@ impl Identities {
         let Some(peers) = self.0.peers.get() else { return };
         let rounds = async {
             while !self.compare_with_all(peers).await {
-                tokio::time::sleep(RETRY).await;
+                tokio::time::sleep(RETRY_DELAY).await;
             }
         };
         if tokio::time::timeout(timeout, rounds).await.is_err() {
@@ -77,11 +77,11 @@ impl Identities {
         // Another node may have sent the first rule just now. Its store must exist before this node reports that it is
         // ready, or a crash would leave the node without rules.
         if !self.is_empty()
-            && let Err(error) = self.keep(&[]).await
+            && let Err(error) = self.persist(&[]).await
         {
             tracing::warn!(%error, "cannot write the stored rules");
         }
-        self.0.is_whole.store(true, Ordering::Release);
+        self.0.is_synced.store(true, Ordering::Release);
     }
 
     /// Returns false if there are other nodes, and none has answered.

@@ -12,9 +12,11 @@ use prost::Message as _;
 use proto::identities::credential::Fate;
 use proto::identities::{Ask, Entries, Entry, ask};
 
-use super::join::join;
-use super::orders::{self, add, adopt, delete, disable, edit, enable, make, rehash, replace, revoke, roll_back};
-use super::table::Ready;
+use super::merge::merge;
+use super::orders::{
+    self, add, delete, disable, edit, enable, make, record_first_use, rehash, replace, revoke, roll_back,
+};
+use super::table::PreparedRow;
 use super::*;
 
 const HOUR: u64 = 3_600_000_000;
@@ -23,8 +25,14 @@ fn stamp(hlc: u64) -> Stamp {
     Stamp { hlc, node: 1 }
 }
 
-fn secret(id: &str, replaces: Option<Overlap>) -> New {
-    New { id: id.into(), kind: credential::Kind::Secret, check: vec![7], replaces, ..New::default() }
+fn secret(id: &str, replaces: Option<Overlap>) -> NewCredential {
+    NewCredential {
+        id: id.into(),
+        kind: credential::Kind::Secret,
+        check: vec![7],
+        replaces,
+        ..NewCredential::default()
+    }
 }
 
 /// An identity created at time 1, with one credential `old`.
@@ -35,54 +43,56 @@ fn sensor() -> Row {
     row
 }
 
-fn taken(row: &Row, now: u64) -> Vec<&str> {
-    let standing = row.credentials.iter().filter(|one| stands(row, one, now));
-    standing.filter(|_| is_there(row) && !is_disabled(row)).map(|one| &*one.id).collect()
+fn valid_ids(row: &Row, now: u64) -> Vec<&str> {
+    let standing = row.credentials.iter().filter(|one| is_valid_at(row, one, now));
+    standing.filter(|_| row_exists(row) && !is_disabled(row)).map(|one| &*one.id).collect()
 }
 
-fn keep(hours: u64) -> Option<Overlap> {
+fn overlap(hours: u64) -> Option<Overlap> {
     Some(Overlap { keep_old: hours * HOUR, until: 0 })
 }
 
 #[test]
 fn the_old_credential_ends_only_after_the_new_one_was_used() {
     let mut row = sensor();
-    add(&mut row, stamp(HOUR), secret("new", keep(24))).unwrap();
-    assert_eq!(taken(&row, 1_000_000 * HOUR), ["old", "new"], "a device from a warehouse is locked out by no date");
-    assert!(adopt(&mut row, stamp(10 * HOUR), "new") && !adopt(&mut row, stamp(11 * HOUR), "new"));
-    assert_eq!(taken(&row, 34 * HOUR - 1), ["old", "new"]);
-    assert_eq!(taken(&row, 34 * HOUR), ["new"]);
+    add(&mut row, stamp(HOUR), secret("new", overlap(24))).unwrap();
+    assert_eq!(valid_ids(&row, 1_000_000 * HOUR), ["old", "new"], "a device from a warehouse is locked out by no date");
+    assert!(
+        record_first_use(&mut row, stamp(10 * HOUR), "new") && !record_first_use(&mut row, stamp(11 * HOUR), "new")
+    );
+    assert_eq!(valid_ids(&row, 34 * HOUR - 1), ["old", "new"]);
+    assert_eq!(valid_ids(&row, 34 * HOUR), ["new"]);
 }
 
 #[test]
 fn rotation_rolls_back_for_7_days() {
     let mut row = sensor();
-    add(&mut row, stamp(HOUR), secret("new", keep(1))).unwrap();
+    add(&mut row, stamp(HOUR), secret("new", overlap(1))).unwrap();
     let mut elsewhere = row.clone();
-    adopt(&mut elsewhere, stamp(2 * HOUR), "new");
-    assert_eq!(taken(&elsewhere, 4 * HOUR), ["new"]);
+    record_first_use(&mut elsewhere, stamp(2 * HOUR), "new");
+    assert_eq!(valid_ids(&elsewhere, 4 * HOUR), ["new"]);
     let mut late = elsewhere.clone();
     assert_eq!(roll_back(&mut late, stamp((3 + 7 * 24) * HOUR)), Err(Refusal::NoRotation));
     assert_eq!(roll_back(&mut row, stamp(4 * HOUR)).unwrap(), "new");
-    assert_eq!(taken(&join(row, elsewhere), 9 * HOUR), ["old"]);
+    assert_eq!(valid_ids(&merge(row, elsewhere), 9 * HOUR), ["old"]);
 }
 
 #[test]
 fn revoking_new_credential_restores_no_old_one() {
     let mut row = sensor();
-    add(&mut row, stamp(HOUR), secret("new", keep(1))).unwrap();
-    adopt(&mut row, stamp(2 * HOUR), "new");
+    add(&mut row, stamp(HOUR), secret("new", overlap(1))).unwrap();
+    record_first_use(&mut row, stamp(2 * HOUR), "new");
     revoke(&mut row, Some("new")).unwrap();
-    assert_eq!(taken(&row, 4 * HOUR), [""; 0]);
+    assert_eq!(valid_ids(&row, 4 * HOUR), [""; 0]);
 }
 
 #[test]
-fn of_a_rotation_on_each_side_of_a_cut_neither_ends_the_other() {
+fn rotations_in_both_partitions_stay_valid() {
     let (mut one, mut other) = (sensor(), sensor());
-    add(&mut one, stamp(HOUR), secret("one", keep(0))).unwrap();
-    add(&mut other, stamp(2 * HOUR), secret("other", keep(0))).unwrap();
-    adopt(&mut other, stamp(3 * HOUR), "other");
-    assert_eq!(taken(&join(one, other), 4 * HOUR), ["one", "other"]);
+    add(&mut one, stamp(HOUR), secret("one", overlap(0))).unwrap();
+    add(&mut other, stamp(2 * HOUR), secret("other", overlap(0))).unwrap();
+    record_first_use(&mut other, stamp(3 * HOUR), "other");
+    assert_eq!(valid_ids(&merge(one, other), 4 * HOUR), ["one", "other"]);
 }
 
 #[test]
@@ -90,21 +100,21 @@ fn later_duplicate_identity_wins() {
     let mut later = Row::default();
     make(&mut later, stamp(9), About::default()).unwrap();
     add(&mut later, stamp(10), secret("later", None)).unwrap();
-    assert_eq!(taken(&join(sensor(), later.clone()), 20), ["later"]);
-    assert_eq!(taken(&join(later, sensor()), 20), ["later"]);
+    assert_eq!(valid_ids(&merge(sensor(), later.clone()), 20), ["later"]);
+    assert_eq!(valid_ids(&merge(later, sensor()), 20), ["later"]);
 }
 
 #[test]
 fn recreated_identity_rejects_old_credentials() {
     let (before, mut row) = (sensor(), sensor());
     delete(&mut row).unwrap();
-    assert_eq!(taken(&join(before.clone(), row.clone()), 9), [""; 0]);
+    assert_eq!(valid_ids(&merge(before.clone(), row.clone()), 9), [""; 0]);
     make(&mut row, stamp(5), About::default()).unwrap();
-    assert_eq!(taken(&join(before, row), 9), [""; 0]);
+    assert_eq!(valid_ids(&merge(before, row), 9), [""; 0]);
 }
 
 #[test]
-fn an_edit_of_what_was_changed_meanwhile_is_refused() {
+fn stale_edit_is_refused() {
     let mut row = sensor();
     let seen = row.edited;
     edit(&mut row, stamp(5), About { label: "a".into(), ..About::default() }, seen).unwrap();
@@ -117,17 +127,17 @@ fn endless_rotation_keeps_row_small() {
     let (mut row, first) = (sensor(), sensor());
     for turn in 1..200 {
         let now = turn * 1000 * HOUR;
-        add(&mut row, stamp(now), secret(&format!("{turn}"), keep(0))).unwrap();
-        adopt(&mut row, stamp(now + 1), &format!("{turn}"));
+        add(&mut row, stamp(now), secret(&format!("{turn}"), overlap(0))).unwrap();
+        record_first_use(&mut row, stamp(now + 1), &format!("{turn}"));
     }
     assert!(row.encoded_len() < 1500, "{} bytes", row.encoded_len());
-    assert_eq!(taken(&join(row, first), 200_000 * HOUR), ["199"]);
+    assert_eq!(valid_ids(&merge(row, first), 200_000 * HOUR), ["199"]);
 }
 
 #[test]
-fn there_are_bounds_for_credentials_and_fewer_for_passwords() {
+fn credentials_and_passwords_are_limited() {
     let mut row = sensor();
-    let password = |id: &str| New { kind: credential::Kind::Password, ..secret(id, None) };
+    let password = |id: &str| NewCredential { kind: credential::Kind::Password, ..secret(id, None) };
     add(&mut row, stamp(3), password("a")).unwrap();
     add(&mut row, stamp(4), password("b")).unwrap();
     assert_eq!(add(&mut row, stamp(5), password("c")), Err(Refusal::TooMany));
@@ -141,28 +151,28 @@ fn there_are_bounds_for_credentials_and_fewer_for_passwords() {
 fn replacing_import_is_idempotent() {
     let mut row = sensor();
     let import = |row: &mut Row, now, id: &str, hash: &[u8]| {
-        let new = New { kind: credential::Kind::Password, check: hash.to_vec(), ..secret(id, None) };
+        let new = NewCredential { kind: credential::Kind::Password, check: hash.to_vec(), ..secret(id, None) };
         replace(row, stamp(now), About::default(), Some(new)).unwrap();
-        *row = join::tidy(row.clone());
+        *row = merge::normalize(row.clone());
     };
     import(&mut row, 3, "a", b"foreign");
-    assert_eq!(taken(&row, 4), ["a"]);
+    assert_eq!(valid_ids(&row, 4), ["a"]);
     import(&mut row, 5, "b", b"foreign");
-    assert_eq!(taken(&row, 6), ["a"]);
+    assert_eq!(valid_ids(&row, 6), ["a"]);
     assert!(rehash(&mut row, "a", b"better".to_vec()));
-    row = join::tidy(row);
+    row = merge::normalize(row);
     let kept = &row.credentials.iter().find(|one| one.id == "a").unwrap();
     assert!(kept.check.is_empty() && kept.rehashed == b"better", "the weak hash is gone");
     import(&mut row, 7, "c", b"foreign");
-    assert_eq!(taken(&row, 8), ["a"], "also after it was hashed anew");
+    assert_eq!(valid_ids(&row, 8), ["a"], "also after it was hashed anew");
     import(&mut row, 9, "d", b"another");
-    assert_eq!(taken(&row, 10), ["d"]);
+    assert_eq!(valid_ids(&row, 10), ["d"]);
     assert!(!rehash(&mut row, "a", b"late".to_vec()), "what was revoked has nothing to hash");
 }
 
 #[derive(Clone, Copy, Debug)]
-enum Order {
-    Make,
+enum Operation {
+    Create,
     Delete,
     Add,
     /// A password with the hash of another broker.
@@ -171,57 +181,57 @@ enum Order {
     Rotate,
     RollBack,
     Revoke(usize),
-    Adopt(usize),
+    FirstUse(usize),
     Disable,
     Enable,
     Edit(u32),
     /// The node receives the row of another node.
-    Hear(usize),
+    Receive(usize),
 }
 
-fn order() -> impl Strategy<Value = Order> {
+fn operation() -> impl Strategy<Value = Operation> {
     prop_oneof![
-        2 => Just(Order::Make),
-        1 => Just(Order::Delete),
-        3 => Just(Order::Add),
-        2 => Just(Order::Import),
-        2 => (0..6_usize).prop_map(Order::Rehash),
-        3 => Just(Order::Rotate),
-        1 => Just(Order::RollBack),
-        2 => (0..6_usize).prop_map(Order::Revoke),
-        2 => (0..6_usize).prop_map(Order::Adopt),
-        1 => Just(Order::Disable),
-        1 => Just(Order::Enable),
-        1 => any::<u32>().prop_map(Order::Edit),
-        4 => (0..3_usize).prop_map(Order::Hear),
+        2 => Just(Operation::Create),
+        1 => Just(Operation::Delete),
+        3 => Just(Operation::Add),
+        2 => Just(Operation::Import),
+        2 => (0..6_usize).prop_map(Operation::Rehash),
+        3 => Just(Operation::Rotate),
+        1 => Just(Operation::RollBack),
+        2 => (0..6_usize).prop_map(Operation::Revoke),
+        2 => (0..6_usize).prop_map(Operation::FirstUse),
+        1 => Just(Operation::Disable),
+        1 => Just(Operation::Enable),
+        1 => any::<u32>().prop_map(Operation::Edit),
+        4 => (0..3_usize).prop_map(Operation::Receive),
     ]
 }
 
-fn carry_out(row: &mut Row, order: Order, stamp: Stamp) {
+fn apply(row: &mut Row, order: Operation, stamp: Stamp) {
     let id_at = |row: &Row, at: usize| row.credentials.get(at).map(|one| one.id.clone()).unwrap_or_default();
     let name = format!("{}", stamp.hlc);
     let _ = match order {
-        Order::Make => make(row, stamp, About::default()),
-        Order::Delete => delete(row),
-        Order::Add => add(row, stamp, secret(&name, None)),
-        Order::Import => add(row, stamp, New { kind: credential::Kind::Password, ..secret(&name, None) }),
-        Order::Rehash(at) => {
+        Operation::Create => make(row, stamp, About::default()),
+        Operation::Delete => delete(row),
+        Operation::Add => add(row, stamp, secret(&name, None)),
+        Operation::Import => add(row, stamp, NewCredential { kind: credential::Kind::Password, ..secret(&name, None) }),
+        Operation::Rehash(at) => {
             let id = id_at(row, at);
             rehash(row, &id, name.into_bytes());
             Ok(())
         }
-        Order::Rotate => add(row, stamp, secret(&name, keep(0))),
-        Order::RollBack => roll_back(row, stamp).map(drop),
-        Order::Revoke(at) => revoke(row, Some(&id_at(row, at))),
-        Order::Adopt(at) => {
+        Operation::Rotate => add(row, stamp, secret(&name, overlap(0))),
+        Operation::RollBack => roll_back(row, stamp).map(drop),
+        Operation::Revoke(at) => revoke(row, Some(&id_at(row, at))),
+        Operation::FirstUse(at) => {
             let id = id_at(row, at);
-            adopt(row, stamp, &id);
+            record_first_use(row, stamp, &id);
             Ok(())
         }
-        Order::Disable => disable(row, stamp),
-        Order::Enable => enable(row),
-        Order::Edit(rate) => edit(row, stamp, About { messages_rate: rate, ..About::default() }, None),
-        Order::Hear(_) => Ok(()),
+        Operation::Disable => disable(row, stamp),
+        Operation::Enable => enable(row),
+        Operation::Edit(rate) => edit(row, stamp, About { messages_rate: rate, ..About::default() }, None),
+        Operation::Receive(_) => Ok(()),
     };
 }
 
@@ -230,23 +240,23 @@ proptest! {
     /// and nothing revoked or deleted anywhere may be valid.
     #[test]
     fn concurrent_identity_writes_converge(
-        story in prop::collection::vec((0..3_usize, order()), 1..60),
+        story in prop::collection::vec((0..3_usize, operation()), 1..60),
         orders in prop::collection::vec(0..3_usize, 6),
     ) {
         let mut nodes = [Row::default(), Row::default(), Row::default()];
         let (mut revoked, mut deleted) = (Vec::new(), Vec::new());
         for (at, (node, order)) in story.into_iter().enumerate() {
-            if let Order::Hear(from) = order {
-                nodes[node] = join(nodes[node].clone(), nodes[from].clone());
+            if let Operation::Receive(from) = order {
+                nodes[node] = merge(nodes[node].clone(), nodes[from].clone());
                 continue;
             }
             let before = nodes[node].clone();
             let stamp = Stamp { hlc: (at as u64 + 1) * 1000, node: node as u64 };
-            carry_out(&mut nodes[node], order, stamp);
-            nodes[node] = join::tidy(nodes[node].clone());
+            apply(&mut nodes[node], order, stamp);
+            nodes[node] = merge::normalize(nodes[node].clone());
             match order {
-                Order::Delete if is_there(&before) => deleted.push(before.made),
-                Order::Revoke(_) => {
+                Operation::Delete if row_exists(&before) => deleted.push(before.made),
+                Operation::Revoke(_) => {
                     let gone = nodes[node].credentials.iter().filter(|one| one.fate == Fate::Revoked as i32);
                     revoked.extend(gone.map(|one| one.id.clone()));
                 }
@@ -257,14 +267,14 @@ proptest! {
         let known = nodes.clone();
         for (node, row) in nodes.iter_mut().enumerate() {
             for from in orders.iter().map(|from| (from + node) % 3).chain(0..3) {
-                *row = join(row.clone(), known[from].clone());
+                *row = merge(row.clone(), known[from].clone());
             }
         }
         prop_assert_eq!(&nodes[0], &nodes[1]);
         prop_assert_eq!(&nodes[1], &nodes[2]);
-        let standing = taken(&nodes[0], 1_000_000_000);
+        let standing = valid_ids(&nodes[0], 1_000_000_000);
         prop_assert!(standing.iter().all(|id| !revoked.iter().any(|gone| gone == id)), "{:?} of {:?}", standing, revoked);
-        prop_assert!(!is_there(&nodes[0]) || !deleted.contains(&nodes[0].made));
+        prop_assert!(!row_exists(&nodes[0]) || !deleted.contains(&nodes[0].made));
     }
 }
 
@@ -287,12 +297,12 @@ async fn identity_changes_survive_restart() {
             })
             .await
             .unwrap();
-        assert_eq!(told, [Heard { node: "a".into(), error: None, closed: 0 }]);
+        assert_eq!(told, [NodeResult { node: "a".into(), error: None, closed: 0 }]);
         table.change(&key, |row, _| revoke(row, Some("one"))).await.unwrap();
     }
     let table = table("a");
     assert_eq!(table.open(directory.path()).await.unwrap(), 1);
-    assert_eq!(taken(&table.get(&key).unwrap(), table.now()), ["two"]);
+    assert_eq!(valid_ids(&table.get(&key).unwrap(), table.now()), ["two"]);
 }
 
 #[tokio::test]
@@ -318,17 +328,17 @@ async fn identity_pages_are_complete() {
 }
 
 #[test]
-fn what_a_later_version_wrote_is_kept_and_lets_nobody_in() {
+fn newer_version_row_is_kept_but_unusable() {
     let (table, mut row) = (table("a"), sensor());
     row.version = VERSION + 1;
-    let key = key::text(Kind::Identity, "", "ann");
-    assert!(table.0.table.write().take(&key, Ready::new(&key, row.encode_to_vec()), 1));
+    let key = key::key_text(Kind::Identity, "", "ann");
+    assert!(table.0.table.write().merge_row(&key, PreparedRow::new(&key, row.encode_to_vec()), 1));
     assert_eq!(table.identity("ann"), None);
     assert!(
-        !table.0.table.write().take(&key, Ready::new(&key, sensor().encode_to_vec()), 1),
+        !table.0.table.write().merge_row(&key, PreparedRow::new(&key, sensor().encode_to_vec()), 1),
         "an earlier version took its place"
     );
-    let refused = table.change_here(&key, |row, _| orders::delete(row));
+    let refused = table.change_locally(&key, |row, _| orders::delete(row));
     assert_eq!(refused, Err(Refusal::Later));
 }
 
@@ -341,8 +351,8 @@ fn duplicate_identity_is_reported() {
     };
     let table = table("a");
     let take = |name: &str, row: &Row| {
-        let key = key::text(Kind::Identity, "", name);
-        table.0.table.write().take(&key, Ready::new(&key, row.encode_to_vec()), table.now());
+        let key = key::key_text(Kind::Identity, "", name);
+        table.0.table.write().merge_row(&key, PreparedRow::new(&key, row.encode_to_vec()), table.now());
     };
     take("twice", &made(5));
     take("twice", &made(7));
@@ -356,17 +366,17 @@ fn duplicate_identity_is_reported() {
 
 /// A review that takes as long as the test wants.
 #[derive(Default)]
-struct Slow {
-    begun: Notify,
-    go_on: Notify,
+struct SlowReview {
+    started: Notify,
+    resume: Notify,
     done: Notify,
 }
 
-impl Review for Slow {
+impl Review for SlowReview {
     fn review(&self, _: std::collections::HashSet<Box<str>>) -> Boxed<'_, u64> {
         Box::pin(async {
-            self.begun.notify_one();
-            self.go_on.notified().await;
+            self.started.notify_one();
+            self.resume.notified().await;
             self.done.notify_one();
             1
         })
@@ -380,9 +390,9 @@ impl Review for Slow {
 }
 
 #[tokio::test]
-async fn who_is_revoked_is_out_also_where_nobody_waits_for_the_answer() {
+async fn revocation_completes_after_caller_gives_up() {
     let (one, other) = (table("one"), table("other"));
-    let slow = Arc::new(Slow::default());
+    let slow = Arc::new(SlowReview::default());
     let key = Key::new(Kind::Identity, "ann").unwrap();
     let new =
         |row: &mut Row, stamp| make(row, stamp, About::default()).and_then(|()| add(row, stamp, secret("a", None)));
@@ -399,21 +409,21 @@ async fn who_is_revoked_is_out_also_where_nobody_waits_for_the_answer() {
     let late = Duration::from_secs(30);
     tokio::select! {
         _ = one.change(&key, |row, _| revoke(row, None)) => panic!("it waits"),
-        () = slow.begun.notified() => {} // the caller has gone
+        () = slow.started.notified() => {} // the caller has gone
     }
-    slow.go_on.notify_one();
+    slow.resume.notify_one();
     tokio::time::timeout(late, slow.done.notified()).await.expect("by the node that was asked");
     tokio::select! {
         _ = other.answer(entry(&one)) => panic!("it waits"),
-        () = slow.begun.notified() => {}
+        () = slow.started.notified() => {}
     }
-    slow.go_on.notify_one();
+    slow.resume.notify_one();
     tokio::time::timeout(late, slow.done.notified()).await.expect("by another node");
 }
 
 struct Link {
     to: Identities,
-    is_cut: AtomicBool,
+    is_partitioned: AtomicBool,
 }
 
 impl Peers for Link {
@@ -422,7 +432,7 @@ impl Peers for Link {
     }
     fn ask<'a>(&'a self, _: &'a str, question: bytes::Bytes, _: Duration) -> Boxed<'a, Result<bytes::Bytes, String>> {
         Box::pin(async move {
-            if self.is_cut.load(Ordering::Acquire) {
+            if self.is_partitioned.load(Ordering::Acquire) {
                 return Err("cut".to_owned());
             }
             Ok(self.to.answer(question).await)
@@ -436,7 +446,7 @@ impl Peers for Link {
 #[tokio::test]
 async fn missed_identity_rows_are_resent() {
     let (one, other) = (table("one"), table("other"));
-    let link = Arc::new(Link { to: other.clone(), is_cut: AtomicBool::new(true) });
+    let link = Arc::new(Link { to: other.clone(), is_partitioned: AtomicBool::new(true) });
     one.share_with(link.clone());
     let keys: Vec<Key> = (0..3000).map(|number| Key::new(Kind::Identity, &format!("s{number}")).unwrap()).collect();
     let label = || About { label: "x".repeat(200), ..About::default() };
@@ -444,26 +454,28 @@ async fn missed_identity_rows_are_resent() {
     assert_eq!((told.len(), told[1].error.as_deref()), (2, Some("cut")));
     assert!(other.is_empty());
 
-    link.is_cut.store(false, Ordering::Release);
+    link.is_partitioned.store(false, Ordering::Release);
     let peers: Arc<dyn Peers> = link;
-    one.send_again(&peers).await;
-    assert_eq!(other.0.table.read().sums, one.0.table.read().sums, "some 700 KB in several questions");
+    one.resend_missed(&peers).await;
+    assert_eq!(other.0.table.read().digests, one.0.table.read().digests, "some 700 KB in several questions");
 
     // A third node has none of these rows, and one of its own.
     let third = table("third");
     third.change(&Key::new(Kind::Group, "own").unwrap(), |row, stamp| make(row, stamp, label())).await.unwrap();
-    let to_one = Link { to: one.clone(), is_cut: AtomicBool::new(false) };
+    let to_one = Link { to: one.clone(), is_partitioned: AtomicBool::new(false) };
     third.compare(&to_one, "one", &Buckets::all()).await.unwrap();
-    one.compare(&Link { to: third.clone(), is_cut: AtomicBool::new(false) }, "third", &Buckets::all()).await.unwrap();
+    one.compare(&Link { to: third.clone(), is_partitioned: AtomicBool::new(false) }, "third", &Buckets::all())
+        .await
+        .unwrap();
     assert_eq!(third.len(), 3001);
-    assert_eq!(third.0.table.read().sums, one.0.table.read().sums);
+    assert_eq!(third.0.table.read().digests, one.0.table.read().digests);
 }
 
 #[tokio::test]
 async fn partial_identity_sync_is_kept() {
     /// Fails after this number of requests.
-    struct Breaking(Identities, AtomicUsize);
-    impl Peers for Breaking {
+    struct FailingLink(Identities, AtomicUsize);
+    impl Peers for FailingLink {
         fn up(&self) -> Vec<String> {
             Vec::new()
         }
@@ -486,7 +498,7 @@ async fn partial_identity_sync_is_kept() {
     let (full, new) = (table("full"), table("new"));
     let keys: Vec<Key> = (0..3000).map(|number| Key::new(Kind::Identity, &format!("s{number}")).unwrap()).collect();
     full.change_all(&keys, |_, row, stamp| make(row, stamp, About::default())).await;
-    let link = |questions: usize| Breaking(full.clone(), questions.into());
+    let link = |questions: usize| FailingLink(full.clone(), questions.into());
     let all = new.compare(&link(1), "full", &Buckets::default()).await.unwrap();
     assert!(new.is_empty() && all.len() > 1000, "it differs for the first time");
 
@@ -494,29 +506,29 @@ async fn partial_identity_sync_is_kept() {
     let left = new.compare(&link(1), "full", &Buckets::default()).await.unwrap();
     assert!(!new.is_empty() && left.len() + 500 < all.len(), "{} of {} are left", left.len(), all.len());
     assert!(new.compare(&link(100), "full", &left).await.unwrap().is_empty());
-    assert_eq!(new.0.table.read().sums, full.0.table.read().sums);
+    assert_eq!(new.0.table.read().digests, full.0.table.read().digests);
 }
 
 #[tokio::test]
-async fn a_node_that_keeps_no_table_is_named_and_teaches_nobody() {
-    struct Off;
-    impl Peers for Off {
+async fn peer_without_user_database_is_reported() {
+    struct DisabledPeer;
+    impl Peers for DisabledPeer {
         fn up(&self) -> Vec<String> {
             vec!["off".into()]
         }
         fn ask<'a>(&'a self, _: &'a str, _: bytes::Bytes, _: Duration) -> Boxed<'a, Result<bytes::Bytes, String>> {
-            Box::pin(std::future::ready(Ok(off())))
+            Box::pin(std::future::ready(Ok(disabled_response())))
         }
         fn changed(&self) -> Boxed<'_, ()> {
             Box::pin(std::future::pending())
         }
     }
     let table = table("a");
-    table.share_with(Arc::new(Off));
+    table.share_with(Arc::new(DisabledPeer));
     let key = Key::new(Kind::Identity, "ann").unwrap();
     let (_, told) = table.change(&key, |row, stamp| make(row, stamp, About::default())).await.unwrap();
     assert_eq!(told[1].error.as_deref(), Some("`auth.identities` is false on that node"));
-    table.compare(&Off, "off", &Buckets::all()).await.unwrap();
+    table.compare(&DisabledPeer, "off", &Buckets::all()).await.unwrap();
 }
 
 #[tokio::test]
@@ -528,8 +540,14 @@ async fn unknown_row_kinds_are_passed_on() {
     let kept =
         Bytes::from(Ask { what: Some(ask::What::Keep(Entries { entries, next: String::new() })) }.encode_to_vec());
     one.answer(kept).await;
-    other.compare(&Link { to: one.clone(), is_cut: AtomicBool::new(false) }, "one", &Buckets::all()).await.unwrap();
-    assert_eq!((other.get(&key), other.0.table.read().sums.total), (Some(sensor()), one.0.table.read().sums.total));
+    other
+        .compare(&Link { to: one.clone(), is_partitioned: AtomicBool::new(false) }, "one", &Buckets::all())
+        .await
+        .unwrap();
+    assert_eq!(
+        (other.get(&key), other.0.table.read().digests.total),
+        (Some(sensor()), one.0.table.read().digests.total)
+    );
     while Arc::strong_count(&one.0) > 1 {
         tokio::task::yield_now().await; // the task that answered keeps the store open until it ends
     }

@@ -6,9 +6,9 @@
 
 use proto::identities::{About, Row, Stamp};
 
-use super::bans::MADE;
-use super::join::order;
-use super::{BadName, Identities, Key, Kind, Refusal, VERSION, is_there, key, known_as};
+use super::bans::CREATION_STAMP;
+use super::merge::compare_stamps;
+use super::{BadName, Identities, Key, Kind, Refusal, VERSION, full_name, key, row_exists};
 
 const PREFIX: &str = "tokens ";
 
@@ -18,12 +18,12 @@ pub fn key(tenant: &str, name: &str) -> Result<Key, BadName> {
 }
 
 /// The [full name](full_name) of the user whose tokens this row revokes.
-pub(super) fn holder(key: &Key) -> Option<Box<str>> {
+pub(super) fn token_owner(key: &Key) -> Option<Box<str>> {
     let name = key.name.strip_prefix(PREFIX).filter(|_| key.kind == Kind::Ban)?;
-    Some(known_as(&key.tenant, name).into())
+    Some(full_name(&key.tenant, name).into())
 }
 
-pub(super) fn is_one(key: &str) -> bool {
+pub(super) fn is_token_row(key: &str) -> bool {
     let name = key.strip_prefix(Kind::Ban.letter()).and_then(|key| key.split_once('\0'));
     name.is_some_and(|(_, name)| name.starts_with(PREFIX))
 }
@@ -32,13 +32,14 @@ pub(super) fn is_one(key: &str) -> bool {
 ///
 /// # Errors
 /// A later version wrote the row.
-pub fn void(row: &mut Row, before: u64) -> Result<(), Refusal> {
+pub fn revoke_before(row: &mut Row, before: u64) -> Result<(), Refusal> {
     if row.version > VERSION {
         return Err(Refusal::Later);
     }
     let before = Some(Stamp { hlc: before, node: 0 });
-    let edited = if order(row.edited, before).is_lt() { before } else { row.edited };
-    *row = Row { version: VERSION, made: Some(MADE), edited, about: Some(About::default()), ..Row::default() };
+    let edited = if compare_stamps(row.edited, before).is_lt() { before } else { row.edited };
+    *row =
+        Row { version: VERSION, made: Some(CREATION_STAMP), edited, about: Some(About::default()), ..Row::default() };
     Ok(())
 }
 
@@ -47,8 +48,8 @@ impl Identities {
     #[must_use]
     pub fn tokens_before(&self, name: &str) -> u64 {
         let (tenant, name) = name.split_once('\0').unwrap_or(("", name));
-        let row = self.0.table.read().get(&key::text(Kind::Ban, tenant, &format!("{PREFIX}{name}")));
-        row.filter(is_there).and_then(|row| row.edited).map_or(0, |before| before.hlc)
+        let row = self.0.table.read().get(&key::key_text(Kind::Ban, tenant, &format!("{PREFIX}{name}")));
+        row.filter(row_exists).and_then(|row| row.edited).map_or(0, |before| before.hlc)
     }
 }
 
@@ -56,29 +57,29 @@ impl Identities {
 mod tests {
     #![allow(clippy::unwrap_used)]
 
-    use super::super::join::join;
+    use super::super::merge::merge;
     use super::*;
 
     fn row(times: &[u64]) -> Row {
         let mut row = Row::default();
-        times.iter().for_each(|before| void(&mut row, *before).unwrap());
+        times.iter().for_each(|before| revoke_before(&mut row, *before).unwrap());
         row
     }
 
     #[test]
-    fn the_later_time_stands_in_whatever_order_it_is_heard_of() {
+    fn later_revocation_time_wins_in_any_order() {
         assert_eq!(row(&[7, 5]), row(&[7]));
-        assert_eq!(join(row(&[5]), row(&[7])), row(&[7]));
-        assert_eq!(join(row(&[7]), row(&[5])), row(&[7]));
+        assert_eq!(merge(row(&[5]), row(&[7])), row(&[7]));
+        assert_eq!(merge(row(&[7]), row(&[5])), row(&[7]));
     }
 
     #[test]
-    fn a_row_says_whose_tokens_it_means_and_is_no_ban() {
+    fn token_row_has_owner_and_is_no_ban() {
         let key = key("acme", "ann of the plant").unwrap();
-        assert!(is_one(&key.to_text()) && !is_one("b\0user tokens ann") && !is_one("i\0tokens ann"));
-        assert_eq!(holder(&key).as_deref(), Some("acme\0ann of the plant"));
+        assert!(is_token_row(&key.to_text()) && !is_token_row("b\0user tokens ann") && !is_token_row("i\0tokens ann"));
+        assert_eq!(token_owner(&key).as_deref(), Some("acme\0ann of the plant"));
         assert_eq!(super::super::Banned::of_name(&key.name), None);
-        assert_eq!(holder(&Key::new(Kind::Identity, "tokens ann").unwrap()), None);
+        assert_eq!(token_owner(&Key::new(Kind::Identity, "tokens ann").unwrap()), None);
         assert!(super::key("", " ann").is_err());
     }
 }

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use super::Finding;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Mate {
+pub struct MemberInfo {
     pub name: String,
     pub version: String,
     /// The ids of its secrets, the current one first. Empty if unknown.
@@ -13,13 +13,13 @@ pub struct Mate {
 }
 
 #[must_use]
-pub fn members(infos: &[Mate]) -> Vec<Finding> {
-    let versions = by(infos, |info| &info.version).map(|each| {
+pub fn members(infos: &[MemberInfo]) -> Vec<Finding> {
+    let versions = describe_differences(infos, |info| &info.version).map(|each| {
         let why =
             "different versions are meant for the duration of an upgrade: features of the newer one do not work yet";
         Finding::warning("versions", format!("members run different versions: {each}"), why, "brokerctl cluster status")
     });
-    let secrets = by(infos, |info| &info.secrets).map(|each| {
+    let secrets = describe_differences(infos, |info| &info.secrets).map(|each| {
         let why = "once the old secret is removed, members that have only that one are refused. Give all members the same \
                    secrets, with the old one in a second line, before you reload them";
         let what = format!("members have different cluster secrets (shown by id): {each}");
@@ -30,12 +30,12 @@ pub fn members(infos: &[Mate]) -> Vec<Finding> {
 
 /// The warning for a cluster of two nodes with replicas.
 #[must_use]
-pub fn pair() -> Finding {
+pub fn two_node_warning() -> Finding {
     let why = "two nodes cannot tell a network partition from a failure, so one that outlasts `cluster.pair_timeout` can lose messages: add a third node";
     Finding::warning("pair", "the cluster has two nodes".to_owned(), why, "brokerctl cluster status")
 }
 
-fn by<'a>(infos: &'a [Mate], what: impl Fn(&'a Mate) -> &'a String) -> Option<String> {
+fn describe_differences<'a>(infos: &'a [MemberInfo], what: impl Fn(&'a MemberInfo) -> &'a String) -> Option<String> {
     let mut groups: BTreeMap<&str, Vec<&str>> = BTreeMap::new();
     for info in infos.iter().filter(|info| !what(info).is_empty()) {
         groups.entry(what(info)).or_default().push(&info.name);
@@ -49,8 +49,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_members_have_differently_is_said_with_who_has_what() {
-        let info = |name: &str, version: &str, secrets: &str| Mate {
+    fn differences_are_reported_by_member() {
+        let info = |name: &str, version: &str, secrets: &str| MemberInfo {
             name: name.into(),
             version: version.into(),
             secrets: secrets.into(),

@@ -5,8 +5,8 @@ mod members;
 mod server;
 
 use brokerd_base::alarms::Severity;
-pub use machine::{Machine, Needs, load, max_files};
-pub use members::{Mate, members, pair};
+pub use machine::{Machine, Requirements, load_averages, max_files};
+pub use members::{MemberInfo, members, two_node_warning};
 pub use server::server_settings;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -42,10 +42,10 @@ impl Finding {
 }
 
 /// The suggested command for problems that are fixed in the configuration.
-const CHECK: &str = "brokerd --check-config";
+const CHECK_CONFIG: &str = "brokerd --check-config";
 
 /// Publishers notice commits that take longer than this on average, in microseconds.
-const SLOW: u64 = 50_000;
+const SLOW_COMMIT_MICROS: u64 = 50_000;
 
 /// Reports a slow store. `mean` is in microseconds.
 #[must_use]
@@ -53,15 +53,15 @@ pub fn latency(store: &str, mean: u64, is_shared: bool) -> Option<Finding> {
     let next = if is_shared { "brokerctl status" } else { "iostat -dx 1 3" };
     let what = format!("a commit of the store {store} takes {} ms on average", mean / 1000);
     let why = "each acknowledgement at QoS 1 or 2 waits for a commit, and so does its publisher";
-    (mean > SLOW).then(|| Finding::warning("store_latency", what, why, next))
+    (mean > SLOW_COMMIT_MICROS).then(|| Finding::warning("store_latency", what, why, next))
 }
 
 /// Reports weak guarantees of a store. `commit` is `persistence.commit`.
 #[must_use]
-pub fn promise(commit: &str) -> Option<Finding> {
+pub fn check_durability(commit: &str) -> Option<Finding> {
     let what = "persistence.commit is none: acknowledged messages may not be on the disk yet".to_owned();
     let why = "a power cut loses the last acknowledged messages. Configure group, and restart the node";
-    (commit == "none").then(|| Finding::warning("store_promise", what, why, CHECK))
+    (commit == "none").then(|| Finding::warning("store_promise", what, why, CHECK_CONFIG))
 }
 
 #[must_use]
@@ -90,6 +90,9 @@ mod tests {
         assert!(
             latency("disk", 120_000, false).is_some_and(|it| it.what.contains("120 ms") && it.next.contains("iostat"))
         );
-        assert!(promise("group").is_none() && promise("none").is_some_and(|it| it.why.contains("Configure group")));
+        assert!(
+            check_durability("group").is_none()
+                && check_durability("none").is_some_and(|it| it.why.contains("Configure group"))
+        );
     }
 }

@@ -1,13 +1,13 @@
 //! Reports the settings of a store's server that may lose acknowledged messages, with the commands that correct them.
 
-use brokerd_base::alarms::{named, quoted};
+use brokerd_base::alarms::{command_with_name, quoted};
 
 use super::Finding;
 
-const SHOW: &str = "brokerctl conf show persistence";
+const SHOW_CONFIG: &str = "brokerctl conf show persistence";
 
 /// The safe value of each setting that a store reports.
-const SAFE: [(&str, &str); 9] = [
+const SAFE_VALUES: [(&str, &str); 9] = [
     ("appendonly", "yes"),
     ("appendfsync", "always"),
     ("no-appendfsync-on-rewrite", "no"),
@@ -25,9 +25,9 @@ const SAFE: [(&str, &str); 9] = [
 pub fn server_settings(store: &str, address: &str, settings: Result<Vec<String>, String>) -> Vec<Finding> {
     let finding = |text: String| {
         let name = text.split(' ').next().unwrap_or_default();
-        let safe = SAFE.iter().find(|(known, _)| *known == name);
+        let safe = SAFE_VALUES.iter().find(|(known, _)| *known == name);
         let (why, next) =
-            safe.and_then(|(name, value)| correction(store, address, name, value)).unwrap_or(("", SHOW.into()));
+            safe.and_then(|(name, value)| correction(store, address, name, value)).unwrap_or(("", SHOW_CONFIG.into()));
         Finding::warning("store_settings", format!("{store} at {address}: {text}"), why, next)
     };
     let settings = settings.unwrap_or_else(|why| vec![format!("its settings cannot be checked: {why}")]);
@@ -64,7 +64,8 @@ fn correction(store: &str, address: &str, name: &str, value: &str) -> Option<(&'
             )
         }
         _ => {
-            let server = if port.is_empty() { named("-S", address, "") } else { format!("-h {host} -P {port}") };
+            let server =
+                if port.is_empty() { command_with_name("-S", address, "") } else { format!("-h {host} -P {port}") };
             let why =
                 "Run the command as an administrator of the server, and put the setting into its configuration file";
             (why, format!("mysql {server} -u root -p -e 'SET GLOBAL {name} = {value}'"))
@@ -86,7 +87,7 @@ mod tests {
                 "redis-cli -u redis://db:7000 CONFIG SET appendonly yes",
             ),
             ("redis", "unix:///run/r", "appendfsync is no: x", "redis-cli -s /run/r CONFIG SET appendfsync always"),
-            ("redis", "redis://db", "CONFIG GET appendfsync is refused", SHOW),
+            ("redis", "redis://db", "CONFIG GET appendfsync is refused", SHOW_CONFIG),
             (
                 "postgres",
                 "[::1]:5433",

@@ -98,7 +98,7 @@ struct Inner {
     progress: Mutex<Progress>,
     phase_changed: Notify,
     /// Limits concurrent moves of single sessions.
-    singles: Arc<Semaphore>,
+    move_permits: Arc<Semaphore>,
     /// Listeners closed by the drain. Only these are opened again.
     closed: Mutex<Vec<String>>,
     /// Locked while a drain is started or stopped.
@@ -113,7 +113,7 @@ impl Drain {
             parts,
             progress,
             phase_changed: Notify::new(),
-            singles: Arc::new(Semaphore::new(sessions::SINGLES)),
+            move_permits: Arc::new(Semaphore::new(sessions::MAX_SINGLES)),
             closed,
             task,
         }))
@@ -201,7 +201,7 @@ impl Drain {
         let (moved, handed_over) = if is_draining { (before.moved, before.handed_over) } else { (0, 0) };
         *self.0.progress.lock() =
             Progress { phase: before.phase, moved, wanted: order.clients, handed_over, rate, since: before.since };
-        self.enter(match order.is_rebalance() {
+        self.enter_phase(match order.is_rebalance() {
             false if is_draining && before.phase != Phase::Waiting => Phase::Moving,
             false => Phase::Waiting,
             true => Phase::Shedding,
@@ -243,7 +243,7 @@ impl Drain {
         }
         if self.progress().phase != Phase::Off {
             tracing::info!("this node accepts clients again");
-            self.enter(Phase::Off);
+            self.enter_phase(Phase::Off);
         }
         Ok(())
     }
@@ -285,7 +285,7 @@ impl Drain {
         }
     }
 
-    fn enter(&self, phase: Phase) {
+    fn enter_phase(&self, phase: Phase) {
         let mut progress = self.0.progress.lock();
         if progress.phase != phase {
             progress.phase = phase;

@@ -78,7 +78,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn clients_are_told_of_all_nodes_and_begin_with_different_ones() {
+    fn server_references_are_rotated() {
         let order = Order::new(0, 0, &["a:1".into(), "b:1".into(), "c:1".into()], false);
         assert_eq!(order.redirect.references, ["a:1 b:1 c:1", "b:1 c:1 a:1", "c:1 a:1 b:1"]);
         assert_eq!(order.redirect.reason, ReasonCode::UseAnotherServer);
@@ -88,7 +88,7 @@ mod tests {
     }
 
     #[test]
-    fn sessions_go_to_all_nodes_or_to_the_named_ones() {
+    fn successors_restrict_session_targets() {
         let (to_all, nodes) = (Order::new(0, 0, &[], false), ["b", "c"].map(String::from));
         assert!(nodes.iter().all(|node| to_all.permits(node)));
         let to_one = to_all.sessions_to(&nodes[1..]);

@@ -3,14 +3,14 @@
 
 use std::time::Duration;
 
-use brokerd_engine::worker::Places;
+use brokerd_engine::worker::RedirectCursor;
 use tokio::time::MissedTickBehavior;
 
 use super::{Drain, Order, Phase};
 
 const TICK: Duration = Duration::from_millis(100);
 /// The interval once all clients have gone. The sessions of a failed node may still arrive, and other nodes may return.
-const WATCH: Duration = Duration::from_secs(1);
+const IDLE_INTERVAL: Duration = Duration::from_secs(1);
 
 impl Drain {
     /// `wait` is how long clients are still accepted if all must move.
@@ -19,10 +19,10 @@ impl Drain {
             tokio::time::sleep(wait).await;
             self.close_listeners().await;
             if self.progress().phase == Phase::Waiting {
-                self.enter(Phase::Moving);
+                self.enter_phase(Phase::Moving);
             }
         }
-        let (mut places, mut allowance) = (Places::default(), Allowance::new(self.progress().rate));
+        let (mut places, mut allowance) = (RedirectCursor::default(), RateLimiter::new(self.progress().rate));
         let mut ticks = tokio::time::interval(TICK);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         loop {
@@ -56,8 +56,8 @@ impl Drain {
                 tracing::info!(moved, "moved all clients to other nodes");
                 self.move_sessions(&order).await;
                 tracing::info!(handed_over = self.progress().handed_over, "transferred sessions without a connection");
-                self.enter(Phase::Drained);
-                ticks = tokio::time::interval_at(tokio::time::Instant::now() + WATCH, WATCH);
+                self.enter_phase(Phase::Drained);
+                ticks = tokio::time::interval_at(tokio::time::Instant::now() + IDLE_INTERVAL, IDLE_INTERVAL);
                 ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
             } else if count.total > 0 {
                 self.move_sessions(&order).await;
@@ -81,26 +81,26 @@ impl Drain {
         self.move_sessions(order).await;
         let super::Progress { moved, handed_over, .. } = self.progress();
         tracing::info!(moved, handed_over, "moved some clients to other nodes");
-        self.enter(Phase::Off);
+        self.enter_phase(Phase::Off);
     }
 }
 
 /// Distributes the rate per second over the ticks.
-struct Allowance {
+struct RateLimiter {
     rate: u64,
-    owed: u64,
+    credit: u64,
 }
 
-impl Allowance {
+impl RateLimiter {
     fn new(rate: u32) -> Self {
-        Self { rate: rate.into(), owed: 0 }
+        Self { rate: rate.into(), credit: 0 }
     }
 
     fn next(&mut self) -> usize {
         const SECOND: u64 = 1000;
-        self.owed += self.rate * TICK.as_millis() as u64;
-        let lot = self.owed / SECOND;
-        self.owed %= SECOND;
+        self.credit += self.rate * TICK.as_millis() as u64;
+        let lot = self.credit / SECOND;
+        self.credit %= SECOND;
         usize::try_from(lot).unwrap_or(usize::MAX)
     }
 }
@@ -110,9 +110,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_lots_of_a_second_are_the_rate() {
+    fn ticks_of_one_second_sum_to_rate() {
         for rate in [1, 7, 10, 500, 12_345] {
-            let mut allowance = Allowance::new(rate);
+            let mut allowance = RateLimiter::new(rate);
             let lots: Vec<usize> = (0..10).map(|_| allowance.next()).collect();
             assert_eq!(lots.iter().sum::<usize>(), rate as usize, "{lots:?}");
             assert!(lots.iter().max().unwrap_or(&0) - lots.iter().min().unwrap_or(&0) <= 1, "unevenly: {lots:?}");

@@ -11,8 +11,8 @@ use tokio::time::{Instant, sleep};
 use super::{Drain, HandOver, Order};
 
 /// Batches and single moves in flight. A batch spends most of its time waiting for commits.
-const BATCHES: usize = 8;
-pub(super) const SINGLES: usize = 64;
+const MAX_BATCHES: usize = 8;
+pub(super) const MAX_SINGLES: usize = 64;
 /// The pause after a pass that has left sessions behind. It doubles while nothing moves.
 const RETRY_DELAY: Duration = Duration::from_millis(50);
 const MAX_FAILED_PASSES: u32 = 6;
@@ -36,7 +36,7 @@ struct Mode {
 }
 
 /// How many sessions a node was offered, and how many it accepted.
-struct Given {
+struct Transfer {
     node: String,
     offered: u64,
     moved: u64,
@@ -67,7 +67,7 @@ impl Drain {
                 moves_claimed: !is_confirmed,
                 rate: order.session_rate,
             };
-            let given = self.pass(peers, quotas.into(), mode).await;
+            let given = self.run_pass(peers, quotas.into(), mode).await;
             let moved_to = |node: &str| given.iter().filter(|one| one.node == node).map(|one| one.moved).sum::<u64>();
             planned.iter_mut().for_each(|(node, quota)| *quota = quota.saturating_sub(moved_to(node)));
             planned.retain(|(_, quota)| *quota > 0);
@@ -119,16 +119,21 @@ impl Drain {
     }
 
     /// Offers each session once, round-robin. A node that accepts nothing of a large page gets no further pages.
-    async fn pass(&self, peers: &Arc<dyn HandOver>, mut quotas: VecDeque<(String, u64)>, mode: Mode) -> Vec<Given> {
+    async fn run_pass(
+        &self,
+        peers: &Arc<dyn HandOver>,
+        mut quotas: VecDeque<(String, u64)>,
+        mode: Mode,
+    ) -> Vec<Transfer> {
         let (mut cursor, mut running, mut given, mut pages) = (Some(Cursor::default()), JoinSet::new(), Vec::new(), 0);
         loop {
             // A few pages of single moves are enough to try batches again.
-            while running.len() < BATCHES
-                && (mode.uses_batches || pages < BATCHES)
+            while running.len() < MAX_BATCHES
+                && (mode.uses_batches || pages < MAX_BATCHES)
                 && let Some(from) = cursor
                 && let Some((node, quota)) = quotas.pop_front()
             {
-                let limit = if mode.uses_batches { quota } else { quota.min(4 * SINGLES as u64) };
+                let limit = if mode.uses_batches { quota } else { quota.min(4 * MAX_SINGLES as u64) };
                 let limit = mode.rate.map_or(limit, |rate| limit.min(rate.div_ceil(10).into()));
                 let mut page = self.0.parts.workers.movable(from, usize::try_from(limit).unwrap_or(usize::MAX)).await;
                 cursor = page.next;
@@ -141,19 +146,24 @@ impl Drain {
                 quotas.extend((quota > offered).then(|| (node.clone(), quota - offered)));
                 if offered > 0 {
                     pages += 1;
-                    running.spawn(brokerd_base::boxed(self.clone().give(peers.clone(), page, node)));
+                    running.spawn(brokerd_base::boxed(self.clone().transfer_page(peers.clone(), page, node)));
                     if let Some(rate) = mode.rate {
                         sleep(Duration::from_secs(offered) / rate.max(1)).await;
                     }
                 }
             }
             let Some(Ok(one)) = running.join_next().await else { return given };
-            quotas.retain(|(node, _)| one.moved > 0 || one.offered < SINGLES as u64 || *node != one.node);
+            quotas.retain(|(node, _)| one.moved > 0 || one.offered < MAX_SINGLES as u64 || *node != one.node);
             given.push(one);
         }
     }
 
-    async fn give(self, peers: Arc<dyn HandOver>, page: brokerd_engine::worker::Movable, node: String) -> Given {
+    async fn transfer_page(
+        self,
+        peers: Arc<dyn HandOver>,
+        page: brokerd_engine::worker::Movable,
+        node: String,
+    ) -> Transfer {
         let (offered, mut moved) = ((page.batch.len() + page.singles.len()) as u64, 0);
         let (batch, singles, mut running) = (page.batch, page.singles, JoinSet::new());
         if !batch.is_empty() {
@@ -163,7 +173,7 @@ impl Drain {
             moved += tokio::spawn(brokerd_base::boxed(giving)).await.unwrap_or(0);
         }
         for client_id in singles {
-            let permit = self.0.singles.clone().acquire_owned().await;
+            let permit = self.0.move_permits.clone().acquire_owned().await;
             let (this, moving) = (self.clone(), peers.hand_over(client_id, node.clone()));
             running.spawn(brokerd_base::boxed(async move {
                 let _permit = permit;
@@ -173,7 +183,7 @@ impl Drain {
         while let Some(result) = running.join_next().await {
             moved += result.unwrap_or(0);
         }
-        Given { node, offered, moved }
+        Transfer { node, offered, moved }
     }
 
     pub(super) fn count_moved(&self, moved: u64) -> u64 {

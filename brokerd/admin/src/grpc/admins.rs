@@ -2,33 +2,33 @@
 
 use brokerd_access::auth::check_hash;
 use brokerd_access::identities::{
-    self, About, Identities, Key, Kind, New, Refusal, Row, Secret, Told, admins, credential, orders,
+    self, About, Identities, Key, Kind, NewCredential, NodeResults, Refusal, Row, Secret, admins, credential, orders,
 };
 use proto::admin as wire;
 use proto::admin::admin_order::What;
 use proto::admin::node_answer::Answer;
 use proto::admin::{AdminOrder, Administrator, LoginOrder, NodeAnswer};
 
-use super::answer::{refusal, whole};
-use super::identities::OFF;
+use super::answer::{refusal, single_page};
+use super::identities::NO_USER_DB;
 use super::role::Role;
 
 /// Each change reads all administrators, so their number is limited.
-const LIMIT: usize = 1000;
+const MAX_ADMINS: usize = 1000;
 
-pub(super) async fn order(table: Option<&Identities>, order: AdminOrder) -> NodeAnswer {
-    let Some(table) = table else { return refusal(OFF) };
-    let rows = all(table);
+pub(super) async fn handle_command(table: Option<&Identities>, order: AdminOrder) -> NodeAnswer {
+    let Some(table) = table else { return refusal(NO_USER_DB) };
+    let rows = all_admins(table);
     if order.what() == What::List {
-        let rows = rows.into_iter().map(|(key, row)| view(&key, row)).collect();
-        return whole(Answer::Admins(wire::Admins { rows, ..wire::Admins::default() }));
+        let rows = rows.into_iter().map(|(key, row)| to_wire(&key, row)).collect();
+        return single_page(Answer::Admins(wire::Admins { rows, ..wire::Admins::default() }));
     }
-    answer(change(table, &order, None, rows.len()).await)
+    to_answer(apply_change(table, &order, None, rows.len()).await)
 }
 
 /// Adds a login with a password, or replaces the password of a login.
-pub(super) async fn login(table: Option<&Identities>, login: LoginOrder) -> NodeAnswer {
-    let Some(table) = table else { return refusal(OFF) };
+pub(super) async fn handle_login(table: Option<&Identities>, login: LoginOrder) -> NodeAnswer {
+    let Some(table) = table else { return refusal(NO_USER_DB) };
     let LoginOrder { order: Some(order), hash } = login else {
         return refusal("unsupported request of another version");
     };
@@ -36,55 +36,57 @@ pub(super) async fn login(table: Option<&Identities>, login: LoginOrder) -> Node
         return refusal(&why);
     }
     let done = match order.what() {
-        What::Add => change(table, &order, Some(hash), all(table).len()).await,
+        What::Add => apply_change(table, &order, Some(hash), all_admins(table).len()).await,
         What::Edit => replace_password(table, &order.name, hash).await,
         What::List | What::Delete => Err(Refusal::Wrong("a password can only be added or replaced".into())),
     };
-    answer(done)
+    to_answer(done)
 }
 
-fn answer(done: Result<(String, Told), Refusal>) -> NodeAnswer {
+fn to_answer(done: Result<(String, NodeResults), Refusal>) -> NodeAnswer {
     let answer = match done {
-        Ok((token, told)) => wire::Admins { token, nodes: told.into_iter().map(heard).collect(), ..Default::default() },
+        Ok((token, told)) => {
+            wire::Admins { token, nodes: told.into_iter().map(node_result).collect(), ..Default::default() }
+        }
         Err(why) => wire::Admins { is_unknown: why == Refusal::Unknown, why: why.to_string(), ..Default::default() },
     };
-    whole(Answer::Admins(answer))
+    single_page(Answer::Admins(answer))
 }
 
 /// Reads all pages. A page may have fewer rows than requested, because it skips deleted names.
-fn all(table: &Identities) -> Vec<(Key, Row)> {
+fn all_admins(table: &Identities) -> Vec<(Key, Row)> {
     let (mut rows, mut after) = (Vec::new(), Some(String::new()));
     while let Some(name) = after {
-        let (page, next) = table.page(Kind::Admin, "", &name, LIMIT);
+        let (page, next) = table.page(Kind::Admin, "", &name, MAX_ADMINS);
         rows.extend(page);
         after = next;
     }
     rows
 }
 
-fn heard(heard: identities::Heard) -> wire::Told {
+fn node_result(heard: identities::NodeResult) -> wire::Told {
     wire::Told { node: heard.node, error: heard.error.unwrap_or_default(), closed: heard.closed }
 }
 
-fn password(hash: String) -> Result<New, Refusal> {
+fn password(hash: String) -> Result<NewCredential, Refusal> {
     let id = identities::new_id().ok_or_else(no_randomness)?;
-    Ok(New { id, kind: credential::Kind::Password, check: hash.into_bytes(), ..New::default() })
+    Ok(NewCredential { id, kind: credential::Kind::Password, check: hash.into_bytes(), ..NewCredential::default() })
 }
 
 fn no_randomness() -> Refusal {
-    wrong("the system provides no random numbers")
+    invalid("the system provides no random numbers")
 }
 
-fn wrong(why: &str) -> Refusal {
+fn invalid(why: &str) -> Refusal {
     Refusal::Wrong(why.to_owned())
 }
 
 /// Also ends the active logins, because each login names its credential.
-async fn replace_password(table: &Identities, name: &str, hash: String) -> Result<(String, Told), Refusal> {
-    let (key, new) = (Key::new(Kind::Admin, name).map_err(|why| wrong(&why.to_string()))?, password(hash)?);
+async fn replace_password(table: &Identities, name: &str, hash: String) -> Result<(String, NodeResults), Refusal> {
+    let (key, new) = (Key::new(Kind::Admin, name).map_err(|why| invalid(&why.to_string()))?, password(hash)?);
     let change = table.change(&key, |row, stamp| {
-        if identities::is_there(row) && !admins::has_password(row) {
-            return Err(wrong("it has a token, not a password: delete it, then add it with a password"));
+        if identities::row_exists(row) && !admins::has_password(row) {
+            return Err(invalid("it has a token, not a password: delete it, then add it with a password"));
         }
         orders::revoke(row, None)?;
         orders::add(row, stamp, new)
@@ -93,22 +95,22 @@ async fn replace_password(table: &Identities, name: &str, hash: String) -> Resul
 }
 
 /// A new administrator gets a token, unless `hash` has a password.
-async fn change(
+async fn apply_change(
     table: &Identities,
     order: &AdminOrder,
     hash: Option<String>,
     there: usize,
-) -> Result<(String, Told), Refusal> {
-    if !admins::is_name(&order.name) {
-        return Err(wrong("the name must have 1 to 64 ASCII letters, digits and symbols, without spaces and `:`"));
+) -> Result<(String, NodeResults), Refusal> {
+    if !admins::is_valid_name(&order.name) {
+        return Err(invalid("the name must have 1 to 64 ASCII letters, digits and symbols, without spaces and `:`"));
     }
-    let key = Key::new(Kind::Admin, &order.name).map_err(|why| wrong(&why.to_string()))?;
+    let key = Key::new(Kind::Admin, &order.name).map_err(|why| invalid(&why.to_string()))?;
     if order.what() == What::Delete {
         return table.change(&key, |row, _| orders::delete(row)).await.map(|((), told)| (String::new(), told));
     }
     let given = order.about.clone().unwrap_or_default();
     let Some(role) = Role::parse(&given.role) else {
-        return Err(wrong("the role must be viewer, operator, security, admin or publisher"));
+        return Err(invalid("the role must be viewer, operator, security, admin or publisher"));
     };
     if let Some(hidden) = files::hidden(&given.label) {
         return Err(Refusal::Wrong(format!("the label contains {hidden}")));
@@ -123,8 +125,8 @@ async fn change(
         });
         return edit.await.map(|((), told)| (String::new(), told));
     }
-    if there >= LIMIT {
-        return Err(wrong("the limit of 1,000 is reached: delete one first"));
+    if there >= MAX_ADMINS {
+        return Err(invalid("the limit of 1,000 is reached: delete one first"));
     }
     let (new, token) = match hash {
         Some(hash) => (password(hash)?, String::new()),
@@ -141,7 +143,7 @@ async fn change(
     add.await.map(|((), told)| (token, told))
 }
 
-fn view(key: &Key, row: Row) -> Administrator {
+fn to_wire(key: &Key, row: Row) -> Administrator {
     let (is_disabled, made) = (identities::is_disabled(&row), row.made.unwrap_or_default().hlc / 1000);
     let has_password = admins::has_password(&row);
     let About { label, role, until, .. } = row.about.unwrap_or_default();

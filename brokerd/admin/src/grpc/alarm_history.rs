@@ -5,19 +5,19 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-use brokerd_base::alarms::{Board, PAST};
+use brokerd_base::alarms::{Board, MAX_PAST_ALARMS};
 use brokerd_base::time::wall_millis;
 use prost::Message;
 use proto::admin as wire;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
-use super::outside::alarms;
+use super::cluster_ops::alarms;
 
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// How often the file is written while an alarm is active. After a crash, the alarm ends at the time of the last write.
 const ACTIVE_INTERVAL: Duration = Duration::from_secs(30);
-const MAX_FILE: u64 = 16 << 20;
+const MAX_FILE_SIZE: u64 = 16 << 20;
 
 pub struct AlarmHistory {
     file: PathBuf,
@@ -40,12 +40,12 @@ impl AlarmHistory {
     }
 
     pub(super) fn past(&self) -> wire::Alarms {
-        self.followed_by(Vec::new())
+        self.past_with(Vec::new())
     }
 
-    fn followed_by(&self, more: Vec<wire::Alarm>) -> wire::Alarms {
+    fn past_with(&self, more: Vec<wire::Alarm>) -> wire::Alarms {
         let mut rows = [self.earlier.clone(), alarms(self.board.past()).rows, more].concat();
-        rows.drain(..rows.len().saturating_sub(PAST));
+        rows.drain(..rows.len().saturating_sub(MAX_PAST_ALARMS));
         wire::Alarms { rows }
     }
 
@@ -61,7 +61,7 @@ impl AlarmHistory {
             let mut active = alarms(self.board.active()).rows;
             active.iter_mut().for_each(|alarm| alarm.until = wall_millis());
             let has_active = !active.is_empty();
-            let (file, bytes) = (self.file.clone(), self.followed_by(active).encode_to_vec());
+            let (file, bytes) = (self.file.clone(), self.past_with(active).encode_to_vec());
             let error = brokerd_base::blocking(move || write(&file, &bytes)).await.ok().and_then(Result::err);
             if let Some(error) = error.as_ref().filter(|_| !has_failed) {
                 tracing::warn!(file = %self.file.display(), %error, "cannot store the past alarms: trying again later");
@@ -74,7 +74,7 @@ impl AlarmHistory {
 
 fn read(file: &Path) -> io::Result<Vec<wire::Alarm>> {
     let mut bytes = Vec::new();
-    std::fs::File::open(file)?.take(MAX_FILE).read_to_end(&mut bytes)?;
+    std::fs::File::open(file)?.take(MAX_FILE_SIZE).read_to_end(&mut bytes)?;
     Ok(wire::Alarms::decode(&*bytes)?.rows)
 }
 
@@ -88,7 +88,7 @@ fn write(file: &Path, bytes: &[u8]) -> io::Result<()> {
 #[cfg(test)]
 mod tests {
     #![allow(clippy::unwrap_used)]
-    use brokerd_base::alarms::Found;
+    use brokerd_base::alarms::AlarmCause;
 
     use super::*;
 
@@ -99,7 +99,7 @@ mod tests {
         let found = history.past().rows;
         assert!(found.iter().all(|alarm| alarm.until >= alarm.since && alarm.until > 0));
         for subject in subjects {
-            board.report("test", vec![Found::warning("test", subject, String::new(), "")], Instant::now());
+            board.report("test", vec![AlarmCause::warning("test", subject, String::new(), "")], Instant::now());
         }
         stop.cancel();
         history.keep(stop).await;
@@ -113,7 +113,7 @@ mod tests {
         std::fs::write(&file, "damaged").unwrap();
         assert_eq!(run(&file, &["ended", "active"]).await, [""; 0]);
         assert_eq!(run(&file, &["later"]).await, ["ended", "active"]);
-        assert_eq!(run(&file, &["x", "y"].repeat(PAST)).await, ["ended", "active", "later"]);
-        assert_eq!(run(&file, &[]).await, ["x", "y"].repeat(PAST / 2));
+        assert_eq!(run(&file, &["x", "y"].repeat(MAX_PAST_ALARMS)).await, ["ended", "active", "later"]);
+        assert_eq!(run(&file, &[]).await, ["x", "y"].repeat(MAX_PAST_ALARMS / 2));
     }
 }

@@ -19,18 +19,18 @@ use proto::admin::node_question::Question;
 use proto::admin::{ListQuestion, NodeAnswer, NodeQuestion, PageCursor};
 
 use super::asker::Dashboard;
-use super::bridges::{self, Bridging};
+use super::bridges::{self, BridgeControl};
+use super::cluster_ops::Outside;
 use super::export::Tables;
 use super::import::Import;
 use super::local::Local;
 use super::nodes::Nodes;
-use super::outside::Outside;
-use super::page::Wanted;
+use super::page::PageRequest;
 use super::reload::{self, ReloadMode, Reloading};
-use super::ruling::Ruling;
+use super::rule_api::RuleControl;
 use super::stored_data::StoredData;
-use super::topics::Topics;
-use super::{admins, ask, authz, bans, convert, identities, imported, listed, top, traces};
+use super::topics::NameCache;
+use super::{admins, authz, bans, convert, fanout, identities, top, traces, user_import, user_list};
 use crate::doctor;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -47,11 +47,11 @@ const NO_DASHBOARD: &str = "this node has no dashboard: set http.listen = \"127.
 pub struct ThisNode {
     info: NodeInfo,
     pub(super) local: Arc<dyn Local>,
-    /// Weak, because the cluster holds this node as its [`brokerd_cluster::Answer`].
+    /// Weak, because the cluster holds this node as its [`brokerd_cluster::RequestHandler`].
     nodes: OnceLock<Weak<dyn Nodes>>,
-    topics: Topics,
+    topics: NameCache,
     /// Sorted client ids, while a listing runs.
-    pub(super) sessions: Topics,
+    pub(super) sessions: NameCache,
     /// Used if the node cannot reload.
     settings: Vec<Setting>,
     reloading: OnceLock<Weak<dyn Reloading>>,
@@ -59,8 +59,8 @@ pub struct ThisNode {
     pub(super) outside: Option<Outside>,
     identities: Option<Identities>,
     audit: Option<Audit>,
-    bridges: Option<Arc<dyn Bridging>>,
-    rules: Option<Arc<dyn Ruling>>,
+    bridges: Option<Arc<dyn BridgeControl>>,
+    rules: Option<Arc<dyn RuleControl>>,
     pub(super) dashboard: OnceLock<Arc<dyn Dashboard>>,
 }
 
@@ -68,7 +68,7 @@ impl ThisNode {
     /// Creates a node that does not know the others yet.
     #[must_use]
     pub fn new(info: NodeInfo, local: Arc<dyn Local>) -> Self {
-        let (topics, sessions) = (Topics::default(), Topics::default());
+        let (topics, sessions) = (NameCache::default(), NameCache::default());
         Self {
             info,
             local,
@@ -116,12 +116,12 @@ impl ThisNode {
     }
 
     #[must_use]
-    pub fn bridging(self, bridges: Option<Arc<dyn Bridging>>) -> Self {
+    pub fn bridging(self, bridges: Option<Arc<dyn BridgeControl>>) -> Self {
         Self { bridges, ..self }
     }
 
     #[must_use]
-    pub fn ruling(self, rules: Arc<dyn Ruling>) -> Self {
+    pub fn ruling(self, rules: Arc<dyn RuleControl>) -> Self {
         Self { rules: Some(rules), ..self }
     }
 
@@ -160,7 +160,7 @@ impl ThisNode {
     }
 
     /// Connects the other nodes. Later calls have no effect.
-    pub(super) fn sees(&self, nodes: &Arc<dyn Nodes>) {
+    pub(super) fn set_nodes(&self, nodes: &Arc<dyn Nodes>) {
         let _ = self.nodes.set(Arc::downgrade(nodes));
     }
 
@@ -175,12 +175,12 @@ impl ThisNode {
     /// The known members, by name. Without a cluster, this is only the node itself.
     pub(super) fn members(&self) -> Vec<Member> {
         let nodes = self.nodes.get().and_then(Weak::upgrade);
-        let mut members = nodes.map_or_else(|| vec![self.alone()], |nodes| nodes.members());
+        let mut members = nodes.map_or_else(|| vec![self.standalone_member()], |nodes| nodes.members());
         members.sort_unstable_by(|a, b| a.name.cmp(&b.name));
         members
     }
 
-    fn alone(&self) -> Member {
+    fn standalone_member(&self) -> Member {
         Member {
             name: self.info.name.clone(),
             generation: self.info.generation,
@@ -203,23 +203,23 @@ impl ThisNode {
         let Some(mut question) = question.question else {
             return refusal(&format!("brokerd {} does not support this request", self.info.version));
         };
-        if let Some(select) = ask::list(&mut question).and_then(|list| list.select.take())
-            && let Some(answer) = self.selected(&question, &select).await
+        if let Some(select) = fanout::list_params(&mut question).and_then(|list| list.select.take())
+            && let Some(answer) = self.select_rows(&question, &select).await
         {
             return answer;
         }
         match question {
-            Question::Node(_) => whole(Answer::Node(self.info())),
-            Question::Stats(_) => whole(Answer::Numbers(convert::numbers(self.stats().await))),
-            Question::Metrics(_) => whole(Answer::Numbers(convert::numbers(self.metrics()))),
+            Question::Node(_) => single_page(Answer::Node(self.info())),
+            Question::Stats(_) => single_page(Answer::Numbers(convert::numbers(self.stats().await))),
+            Question::Metrics(_) => single_page(Answer::Numbers(convert::numbers(self.metrics()))),
             Question::Count(_) => {
                 let count = self.local.count().await;
-                whole(Answer::Count(wire::Count { total: count.total, connected: count.connected }))
+                single_page(Answer::Count(wire::Count { total: count.total, connected: count.connected }))
             }
-            Question::Members(_) => whole(Answer::Members(self.member_rows())),
+            Question::Members(_) => single_page(Answer::Members(self.member_rows())),
             Question::Listeners(_) => {
                 let rows = self.local.listeners().into_iter().map(convert::listener).collect();
-                whole(Answer::Listeners(wire::Listeners { rows }))
+                single_page(Answer::Listeners(wire::Listeners { rows }))
             }
             about_bridges @ (Question::Bridges(_)
             | Question::BridgeSkip(_)
@@ -236,23 +236,23 @@ impl ThisNode {
             Question::Clients(list) => self.clients(&list, None).await,
             Question::TopClients(count) => {
                 let clients = top::clients(&*self.local, count as usize).await;
-                whole(Answer::Clients(wire::Clients { rows: clients.into_iter().map(convert::client).collect() }))
+                single_page(Answer::Clients(wire::Clients { rows: clients.into_iter().map(convert::client).collect() }))
             }
             Question::Subscriptions(list) => self.subscriptions(&list, None).await,
             Question::Topics(list) => self.topics(&list).await,
             Question::Listener(order) => {
-                let told = match convert::order(&order) {
+                let told = match convert::listener_command(&order) {
                     Some(what) => self.local.control(&order.id, what).await,
                     None => return refusal("unsupported request of another version"),
                 };
                 let is_found = !matches!(told, Err(ControlError::NotFound));
                 let why = told.err().map(|error| error.to_string()).unwrap_or_default();
-                whole(Answer::Ordered(wire::Ordered { is_found, why }))
+                single_page(Answer::Ordered(wire::Ordered { is_found, why }))
             }
-            Question::Certificates(_) => whole(self.certificates(Ok(self.local.certificates()))),
-            Question::ReloadTls(_) => whole(self.certificates(self.local.reload_certificates().await)),
-            Question::AuthReload(_) => whole(Answer::AuthReloaded(self.reload_access().await)),
-            Question::Sight(_) => whole(Answer::Sight(self.sight().await)),
+            Question::Certificates(_) => single_page(self.certificates(Ok(self.local.certificates()))),
+            Question::ReloadTls(_) => single_page(self.certificates(self.local.reload_certificates().await)),
+            Question::AuthReload(_) => single_page(Answer::AuthReloaded(self.reload_access().await)),
+            Question::Sight(_) => single_page(Answer::Sight(self.node_summary().await)),
             about_the_cluster @ (Question::Drain(_)
             | Question::Forget(_)
             | Question::Alarms(_)
@@ -265,13 +265,13 @@ impl ThisNode {
                 Some(outside) => outside.reply(about_the_cluster).await,
                 None => refusal("this node is not in a cluster"),
             },
-            Question::LogBy(filter) => match telemetry::log_by(&filter) {
-                Ok(filter) => whole(Answer::LogsBy(filter)),
+            Question::LogBy(filter) => match telemetry::set_filter(&filter) {
+                Ok(filter) => single_page(Answer::LogsBy(filter)),
                 Err(why) => refusal(&why),
             },
             Question::Settings(_) => {
                 let rows = self.settings().iter().map(convert::setting).collect();
-                whole(Answer::Settings(wire::Settings { rows }))
+                single_page(Answer::Settings(wire::Settings { rows }))
             }
             Question::ConfCheck(_) => reload::reply(self.reloading(), ReloadMode::DryRun).await,
             Question::ConfReload(_) => reload::reply(self.reloading(), ReloadMode::Apply).await,
@@ -280,39 +280,45 @@ impl ThisNode {
                 None => refusal("this node has no traces"),
             },
             Question::LogMore(order) => match self.local.traces() {
-                Some(traces) => traces::log_more(traces, &order),
+                Some(traces) => traces::handle_log_level(traces, &order),
                 None => refusal("this node has no traces"),
             },
             Question::Identity(order) => {
-                let may_be_free = self.may_users_be_free();
-                self.at_the_table(move |table| async move { identities::order(&table, order, may_be_free).await }).await
+                let may_be_free = self.allows_unrestricted();
+                self.spawn_change(
+                    move |table| async move { identities::handle_command(&table, order, may_be_free).await },
+                )
+                .await
             }
             Question::Authz(ask) => authz::explain(&*self.local, &self.settings(), ask).await,
             Question::Scram(ask) => identities::scram(self.identities.as_ref(), &ask).await,
-            Question::Ban(order) | Question::BanOfTenant(order) => bans::order(self.identities.as_ref(), order).await,
-            Question::Bans(list) => bans::list(self.identities.as_ref(), &list),
-            Question::Identities(ask) => listed::list(self.identities.as_ref(), &ask),
-            Question::IdentityImport(rows) => {
-                let may_be_free = self.may_users_be_free();
-                self.at_the_table(move |table| async move { imported::import(&table, rows, may_be_free).await }).await
+            Question::Ban(order) | Question::BanOfTenant(order) => {
+                bans::handle_command(self.identities.as_ref(), order).await
             }
-            Question::Admins(order) => admins::order(self.identities.as_ref(), order).await,
-            Question::Login(order) => admins::login(self.identities.as_ref(), order).await,
-            Question::Audit(list) => self.audited(&list, None).await,
+            Question::Bans(list) => bans::list(self.identities.as_ref(), &list),
+            Question::Identities(ask) => user_list::list(self.identities.as_ref(), &ask),
+            Question::IdentityImport(rows) => {
+                let may_be_free = self.allows_unrestricted();
+                self.spawn_change(move |table| async move { user_import::import(&table, rows, may_be_free).await })
+                    .await
+            }
+            Question::Admins(order) => admins::handle_command(self.identities.as_ref(), order).await,
+            Question::Login(order) => admins::handle_login(self.identities.as_ref(), order).await,
+            Question::Audit(list) => self.audit_page(&list, None).await,
             Question::Dashboard(_) => match self.dashboard.get().and_then(|dashboard| dashboard.link()) {
-                Some(link) => whole(Answer::Dashboard(link)),
+                Some(link) => single_page(Answer::Dashboard(link)),
                 None => refusal(NO_DASHBOARD),
             },
             Question::LoginsEnded(ended) => {
                 let dashboard = self.dashboard.get(); // without a dashboard there are no logins here
                 let until = dashboard.map(|dashboard| dashboard.logins_ended(&ended.until)).unwrap_or_default();
-                whole(Answer::LoginsEnded(wire::LoginsEnded { until }))
+                single_page(Answer::LoginsEnded(wire::LoginsEnded { until }))
             }
             Question::History(of) => match self.dashboard.get() {
-                Some(dashboard) => whole(Answer::History(dashboard.history(&of))),
+                Some(dashboard) => single_page(Answer::History(dashboard.history(&of))),
                 None => refusal(NO_DASHBOARD),
             },
-            Question::Kick(client_id) => whole(Answer::Kicked(self.local.kick(&client_id).await)),
+            Question::Kick(client_id) => single_page(Answer::Kicked(self.local.kick(&client_id).await)),
             about_what_is_kept => match &self.stored_data {
                 Some(stored_data) => stored_data.reply(about_what_is_kept, self.tables()).await,
                 None => refusal("this node has no store"),
@@ -359,7 +365,7 @@ impl ThisNode {
         mine.map_or(MemberState::Up, |member| member.state)
     }
 
-    async fn sight(&self) -> wire::Sight {
+    async fn node_summary(&self) -> wire::Sight {
         let count = self.local.count().await;
         let (drain, server_reference) = match &self.outside {
             Some(outside) => (Some(outside.drain_state(String::new()).await), outside.server_reference.clone()),
@@ -389,7 +395,7 @@ impl ThisNode {
             started_at: self.started_at(),
             now: wall_millis(),
             store: self.stored_data.as_ref().map(StoredData::state),
-            load: doctor::load(),
+            load: doctor::load_averages(),
             max_files: doctor::max_files(),
         }
     }
@@ -426,7 +432,7 @@ impl ThisNode {
         ];
         stats.extend(self.local.gauges());
         stats.extend(self.stored_data.iter().flat_map(StoredData::gauges));
-        stats.extend(self.outside.iter().flat_map(Outside::figures));
+        stats.extend(self.outside.iter().flat_map(Outside::gauges));
         stats
     }
 
@@ -435,9 +441,9 @@ impl ThisNode {
             let (local, filter) = (self.local.clone(), filter.clone());
             let has = move || (local.subscribers(&filter) > 0).then_some(filter);
             let rows = brokerd_base::blocking(has).await.unwrap_or_default().into_iter().collect();
-            return whole(Answer::Topics(wire::Topics { rows }));
+            return single_page(Answer::Topics(wire::Topics { rows }));
         }
-        let Some(wanted) = Wanted::of(list) else {
+        let Some(wanted) = PageRequest::parse(list) else {
             return refusal("invalid cursor for this node");
         };
         let page = self.topics.page(&self.local, wanted.cursor.after.as_deref(), wanted.rows).await;
@@ -446,7 +452,7 @@ impl ThisNode {
         NodeAnswer {
             next: next.unwrap_or_default(),
             total: if list.total { page.total as u64 } else { 0 },
-            ..whole(answer)
+            ..single_page(answer)
         }
     }
 }
@@ -462,23 +468,23 @@ impl ThisNode {
         Answer::Certificates(wire::Certificates { rows, why, ticket_keys })
     }
 
-    fn may_users_be_free(&self) -> bool {
+    fn allows_unrestricted(&self) -> bool {
         self.settings().iter().any(|setting| setting.key == "auth.unrestricted_users" && setting.value == "true")
     }
 
     /// Changes many rows of the user database, even if the caller disconnects. Stopping midway would leave half of the
     /// change in this node's memory only.
-    async fn at_the_table<Work>(&self, work: impl FnOnce(Identities) -> Work) -> NodeAnswer
+    async fn spawn_change<Work>(&self, work: impl FnOnce(Identities) -> Work) -> NodeAnswer
     where
         Work: Future<Output = NodeAnswer> + Send + 'static,
     {
-        let Some(table) = self.identities.clone() else { return refusal(identities::OFF) };
+        let Some(table) = self.identities.clone() else { return refusal(identities::NO_USER_DB) };
         let done = table.spawn(work(table.clone())).await;
         done.unwrap_or_else(|_| refusal("an internal error ended the request: see the log"))
     }
 }
 
-impl brokerd_cluster::Answer for ThisNode {
+impl brokerd_cluster::RequestHandler for ThisNode {
     fn answer(&self, question: Bytes) -> Boxed<'_, Bytes> {
         Box::pin(async move {
             if let Some(query) = wire::QueryRequest::decode(question.clone()).ok().and_then(|query| query.question) {
@@ -493,10 +499,10 @@ impl brokerd_cluster::Answer for ThisNode {
     }
 }
 
-pub(super) fn whole(answer: Answer) -> NodeAnswer {
+pub(super) fn single_page(answer: Answer) -> NodeAnswer {
     NodeAnswer { answer: Some(answer), ..NodeAnswer::default() }
 }
 
 pub(super) fn refusal(why: &str) -> NodeAnswer {
-    whole(Answer::Error(why.into()))
+    single_page(Answer::Error(why.into()))
 }

@@ -12,17 +12,17 @@ use tokio::sync::mpsc;
 use tonic::Status;
 
 use super::answer::ThisNode;
-use super::ask::Plan;
+use super::fanout::Fanout;
 use super::nodes::Nodes;
 use super::role::Role;
 
 /// Limit for unread pages. Until they are read, no node is asked for more.
-const PAGES: usize = 2;
+const BUFFERED_PAGES: usize = 2;
 
 /// The parts of an `Admin.Ask` reply. The last one is the summary.
 pub type Parts = mpsc::Receiver<Result<AskPart, Status>>;
 
-pub type Take = Box<dyn FnOnce() + Send>;
+pub type ApplyFn = Box<dyn FnOnce() + Send>;
 
 pub trait Dashboard: Send + Sync {
     /// A link that logs its user in.
@@ -32,7 +32,7 @@ pub trait Dashboard: Send + Sync {
     ///
     /// # Errors
     /// If the data is invalid. Nothing has changed then.
-    fn reread(&self) -> Result<Take, String>;
+    fn reread(&self) -> Result<ApplyFn, String>;
     /// Reads the same files, and applies the valid ones.
     ///
     /// # Errors
@@ -105,21 +105,21 @@ impl Asker {
     /// # Errors
     /// If the request or its target is invalid.
     pub fn ask(&self, request: AskRequest) -> Result<Parts, Status> {
-        self.begin(request, &Handle::current())
+        self.spawn_request(request, &Handle::current())
     }
 
-    /// Like [`Self::ask`], for changes. Their tasks, such as those of a listener, run on the control runtime and live
+    /// Like [`Self::fanout`], for changes. Their tasks, such as those of a listener, run on the control runtime and live
     /// as long as the node.
     ///
     /// # Errors
-    /// Like [`Self::ask`].
+    /// Like [`Self::fanout`].
     pub fn order(&self, request: AskRequest) -> Result<Parts, Status> {
-        self.begin(request, &self.control)
+        self.spawn_request(request, &self.control)
     }
 
-    fn begin(&self, request: AskRequest, runtime: &Handle) -> Result<Parts, Status> {
-        let plan = Plan::of(self.this.clone(), self.nodes.clone(), request)?;
-        let (parts_tx, parts) = mpsc::channel(PAGES);
+    fn spawn_request(&self, request: AskRequest, runtime: &Handle) -> Result<Parts, Status> {
+        let plan = Fanout::new(self.this.clone(), self.nodes.clone(), request)?;
+        let (parts_tx, parts) = mpsc::channel(BUFFERED_PAGES);
         runtime.spawn(brokerd_base::boxed(plan.run(parts_tx)));
         Ok(parts)
     }

@@ -7,7 +7,7 @@ use proto::admin as wire;
 use proto::admin::node_answer::Answer;
 use proto::admin::{AuthzQuestion, NodeAnswer, QueryAccess, QueryDecision};
 
-use super::answer::{refusal, whole};
+use super::answer::{refusal, single_page};
 use super::local::Local;
 
 /// Answers the request of earlier versions, which has no tenant and no QoS.
@@ -15,7 +15,7 @@ pub(super) async fn explain(local: &dyn Local, settings: &[Setting], ask: AuthzQ
     let mut query = QueryAccess::default();
     query.request = Some(ask);
     match decide(local, settings, &query).await {
-        Ok(decision) => whole(Answer::Authz(decision.explanation.unwrap_or_default())),
+        Ok(decision) => single_page(Answer::Authz(decision.explanation.unwrap_or_default())),
         Err(why) => refusal(&why),
     }
 }

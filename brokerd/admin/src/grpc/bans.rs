@@ -9,15 +9,15 @@ use proto::admin::node_answer::Answer;
 use proto::admin::{BanOrder, ListQuestion, NodeAnswer};
 use proto::lists::Rows;
 
-use super::answer::{refusal, whole};
-use super::identities::{LIMIT, OFF, told};
+use super::answer::{refusal, single_page};
+use super::identities::{MAX_ROWS, NO_USER_DB, node_results};
 
 /// Limit for a reason in bytes, because it must fit a line of a table.
 const MAX_REASON: usize = 256;
 
-pub(super) async fn order(table: Option<&Identities>, order: BanOrder) -> NodeAnswer {
-    let Some(table) = table else { return refusal(OFF) };
-    let banned = match check(&order) {
+pub(super) async fn handle_command(table: Option<&Identities>, order: BanOrder) -> NodeAnswer {
+    let Some(table) = table else { return refusal(NO_USER_DB) };
+    let banned = match parse_ban(&order) {
         Ok(banned) => banned,
         Err(why) => return refusal(&why),
     };
@@ -59,10 +59,10 @@ pub(super) async fn order(table: Option<&Identities>, order: BanOrder) -> NodeAn
             (wire::IdentityChanged { name, why, is_unknown, ..Default::default() }, Vec::new())
         }
     };
-    whole(Answer::IdentitiesChanged(wire::IdentitiesChanged { rows: vec![row], nodes: told(nodes) }))
+    single_page(Answer::IdentitiesChanged(wire::IdentitiesChanged { rows: vec![row], nodes: node_results(nodes) }))
 }
 
-fn check(order: &BanOrder) -> Result<Banned, String> {
+fn parse_ban(order: &BanOrder) -> Result<Banned, String> {
     let banned = Banned::parse(&order.kind, &order.who);
     let banned = banned.map_err(|why| format!("`{} {}`: {why}", printable(&order.kind), printable(&order.who)))?;
     if matches!(banned, Banned::Ip(_)) && !order.tenant.is_empty() {
@@ -87,19 +87,19 @@ fn check(order: &BanOrder) -> Result<Banned, String> {
 }
 
 pub(super) fn list(table: Option<&Identities>, list: &ListQuestion) -> NodeAnswer {
-    let Some(table) = table else { return refusal(OFF) };
+    let Some(table) = table else { return refusal(NO_USER_DB) };
     let Ok(after) = std::str::from_utf8(&list.cursor) else { return refusal("invalid cursor for this node") };
-    let limit = if list.limit == 0 { LIMIT } else { (list.limit as usize).min(LIMIT) };
+    let limit = if list.limit == 0 { MAX_ROWS } else { (list.limit as usize).min(MAX_ROWS) };
     let (now, (rows, next)) = (table.now(), table.bans_behind(after, limit));
     let view = |(key, row): (Key, Row)| {
-        let ban = view(&Banned::of_name(&key.name)?, row, now)?;
+        let ban = to_wire(&Banned::of_name(&key.name)?, row, now)?;
         Some(wire::BanOfTenant { tenant: key.tenant.into(), ban: Some(ban) })
     };
     let rows = rows.into_iter().filter_map(view).collect();
-    NodeAnswer { next: next.unwrap_or_default().into_bytes(), ..whole(Rows::answer(rows)) }
+    NodeAnswer { next: next.unwrap_or_default().into_bytes(), ..single_page(Rows::answer(rows)) }
 }
 
-fn view(banned: &Banned, row: Row, now: u64) -> Option<wire::Ban> {
+fn to_wire(banned: &Banned, row: Row, now: u64) -> Option<wire::Ban> {
     let until = bans::until(&row).filter(|until| *until > now)?;
     Some(wire::Ban {
         kind: banned.kind().into(),

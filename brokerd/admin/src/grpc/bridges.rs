@@ -9,10 +9,10 @@ use proto::admin::NodeAnswer;
 use proto::admin::node_answer::Answer;
 use proto::admin::node_question::Question;
 
-use super::answer::whole;
+use super::answer::single_page;
 
 /// This node's bridges to other brokers.
-pub trait Bridging: Send + Sync {
+pub trait BridgeControl: Send + Sync {
     fn rows(&self) -> Vec<wire::Bridge>;
     /// Counts the queued messages, so that `rows` is up to date.
     fn count_waiting(&self) -> Boxed<'_, ()> {
@@ -26,10 +26,10 @@ pub trait Bridging: Send + Sync {
 }
 
 /// `None` if this node has no bridges.
-pub(super) async fn reply(bridges: Option<&dyn Bridging>, question: Question) -> NodeAnswer {
+pub(super) async fn reply(bridges: Option<&dyn BridgeControl>, question: Question) -> NodeAnswer {
     let ordered = |done: Option<Result<(), String>>| {
         let is_found = done.is_some();
-        whole(Answer::Ordered(wire::Ordered { is_found, why: done.and_then(Result::err).unwrap_or_default() }))
+        single_page(Answer::Ordered(wire::Ordered { is_found, why: done.and_then(Result::err).unwrap_or_default() }))
     };
     match (question, bridges) {
         (Question::BridgeSkip(name), Some(bridges)) => {
@@ -37,19 +37,19 @@ pub(super) async fn reply(bridges: Option<&dyn Bridging>, question: Question) ->
         }
         (Question::BridgeTest(name), Some(bridges)) => ordered(bridges.test(&name).await),
         (Question::BridgeRejected(order), Some(bridges)) => {
-            whole(Answer::BridgeRejected(bridges.rejected(order).await))
+            single_page(Answer::BridgeRejected(bridges.rejected(order).await))
         }
-        (Question::BridgeRejected(_), None) => whole(Answer::BridgeRejected(wire::RejectedMessages::default())),
+        (Question::BridgeRejected(_), None) => single_page(Answer::BridgeRejected(wire::RejectedMessages::default())),
         (Question::BridgeSkip(_) | Question::BridgeTest(_), None) => ordered(None),
         (_, Some(bridges)) => {
             bridges.count_waiting().await;
-            whole(Answer::Bridges(wire::Bridges { rows: bridges.rows() }))
+            single_page(Answer::Bridges(wire::Bridges { rows: bridges.rows() }))
         }
-        (_, None) => whole(Answer::Bridges(wire::Bridges::default())),
+        (_, None) => single_page(Answer::Bridges(wire::Bridges::default())),
     }
 }
 
-impl Bridging for Bridges {
+impl BridgeControl for Bridges {
     fn rows(&self) -> Vec<wire::Bridge> {
         let row = |(name, address, state): (String, String, State)| wire::Bridge {
             name,
@@ -84,7 +84,7 @@ impl Bridging for Bridges {
     fn rejected(&self, order: wire::RejectedOrder) -> Boxed<'_, wire::RejectedMessages> {
         Box::pin(async move {
             let name = order.name.clone();
-            match self.order(&name, move |machine| rejected::obey(machine, &order)).await {
+            match self.order(&name, move |machine| rejected::execute(machine, &order)).await {
                 Some(Ok(answer)) => answer,
                 Some(Err(why)) => wire::RejectedMessages { is_found: true, why: why.to_owned(), ..<_>::default() },
                 None => wire::RejectedMessages::default(),

@@ -18,20 +18,20 @@ pub(super) struct Guard {
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Admitted {
+pub(super) struct Principal {
     pub(super) name: String,
     pub(super) role: Role,
     pub(super) from: String,
 }
 
-impl Admitted {
+impl Principal {
     /// The caller of a request that has passed the guard.
-    pub(super) fn of<T>(request: &Request<T>) -> Result<Self, Status> {
+    pub(super) fn from_request<T>(request: &Request<T>) -> Result<Self, Status> {
         let found = request.extensions().get::<Self>().cloned();
         found.ok_or_else(|| Status::unauthenticated("the caller was not authenticated"))
     }
 
-    pub(super) fn may(&self, need: Need) -> Result<(), Status> {
+    pub(super) fn authorize(&self, need: Need) -> Result<(), Status> {
         if self.role.may(need) {
             return Ok(());
         }
@@ -46,11 +46,11 @@ impl Admitted {
 impl Guard {
     pub(super) fn new(token: Option<String>, admins: Option<Identities>) -> Self {
         let uid = rustix::process::geteuid().as_raw();
-        Self { token, admins, uid, user: name_of(uid) }
+        Self { token, admins, uid, user: user_name(uid) }
     }
 
-    fn admits(&self, caller: Caller, authorization: Option<&[u8]>) -> Option<Admitted> {
-        let admitted = |name: &str, role, from: String| Some(Admitted { name: name.to_owned(), role, from });
+    fn authenticate(&self, caller: Caller, authorization: Option<&[u8]>) -> Option<Principal> {
+        let admitted = |name: &str, role, from: String| Some(Principal { name: name.to_owned(), role, from });
         let from = match caller {
             Caller::User(0) => return admitted("root", Role::Administrator, "unix".into()),
             Caller::User(uid) if uid == self.uid => return admitted(&self.user, Role::Administrator, "unix".into()),
@@ -58,7 +58,7 @@ impl Guard {
             Caller::Remote(from) => from.ip().to_canonical().to_string(),
         };
         let given = authorization?.strip_prefix(b"Bearer ")?;
-        if self.token.as_ref().is_some_and(|token| is_same(given, token.as_bytes())) {
+        if self.token.as_ref().is_some_and(|token| constant_time_eq(given, token.as_bytes())) {
             return admitted(&self.user, Role::Administrator, from);
         }
         let (name, role) = self.admins.as_ref()?.role_of(std::str::from_utf8(given).ok()?)?;
@@ -66,7 +66,7 @@ impl Guard {
     }
 }
 
-fn name_of(uid: u32) -> String {
+fn user_name(uid: u32) -> String {
     let users = std::fs::read_to_string("/etc/passwd").unwrap_or_default();
     let of = |line: &str| {
         let mut parts = line.split(':');
@@ -80,7 +80,7 @@ impl Interceptor for Guard {
     fn call(&mut self, mut request: Request<()>) -> Result<Request<()>, Status> {
         let authorization = request.metadata().get("authorization").map(|value| value.as_bytes());
         let caller = request.extensions().get::<Caller>().copied();
-        if let Some(admitted) = caller.and_then(|caller| self.admits(caller, authorization)) {
+        if let Some(admitted) = caller.and_then(|caller| self.authenticate(caller, authorization)) {
             request.extensions_mut().insert(admitted);
             return Ok(request);
         }
@@ -99,7 +99,7 @@ impl Interceptor for Guard {
 }
 
 /// Compares in constant time for equal lengths.
-fn is_same(a: &[u8], b: &[u8]) -> bool {
+fn constant_time_eq(a: &[u8], b: &[u8]) -> bool {
     a.len() == b.len() && a.iter().zip(b).fold(0, |differs, (a, b)| differs | (a ^ b)) == 0
 }
 
@@ -121,9 +121,9 @@ mod tests {
     const REMOTE: &str = "127.0.0.1:5";
 
     #[test]
-    fn a_unix_socket_admits_the_brokers_user_and_root_alone() {
+    fn unix_socket_admits_only_owner_and_root() {
         let guard = guard(None, None);
-        let name = |caller| guard.admits(caller, None).map(|admitted| (admitted.name, admitted.role));
+        let name = |caller| guard.authenticate(caller, None).map(|admitted| (admitted.name, admitted.role));
         assert_eq!(name(Caller::User(1000)), Some(("broker".into(), Role::Administrator)));
         assert_eq!(name(Caller::User(0)), Some(("root".into(), Role::Administrator)));
         assert_eq!(name(Caller::User(1001)), None);
@@ -131,17 +131,17 @@ mod tests {
     }
 
     #[test]
-    fn tcp_admits_the_exact_token_alone() {
+    fn tcp_requires_exact_token() {
         let (guard, remote) = (guard(Some("secret"), None), Caller::Remote(REMOTE.parse().unwrap()));
-        assert!(guard.admits(remote, Some(b"Bearer secret")).is_some());
+        assert!(guard.authenticate(remote, Some(b"Bearer secret")).is_some());
         for wrong in [&b"Bearer secreT"[..], b"Bearer secret ", b"Bearer ", b"secret", b"Basic secret", b""] {
-            assert!(guard.admits(remote, Some(wrong)).is_none(), "{wrong:?} was admitted");
+            assert!(guard.authenticate(remote, Some(wrong)).is_none(), "{wrong:?} was admitted");
         }
-        assert!(guard.admits(remote, None).is_none());
+        assert!(guard.authenticate(remote, None).is_none());
     }
 
     #[tokio::test]
-    async fn a_token_of_the_table_has_its_role_until_it_is_taken_away() {
+    async fn admin_token_works_until_expired_or_disabled() {
         let table = Identities::new("n1", Arc::new(Clock::resume(0, Duration::from_secs(60))));
         let (key, secret) = (Key::new(Kind::Admin, "ci").unwrap(), Secret::generate().unwrap());
         let made = table.change(&key, |row, stamp| {
@@ -150,11 +150,11 @@ mod tests {
         });
         made.await.unwrap();
         let (guard, remote) = (guard(None, Some(table.clone())), Caller::Remote(REMOTE.parse().unwrap()));
-        let ask = |token: &str| guard.admits(remote, Some(format!("Bearer {token}").as_bytes()));
+        let ask = |token: &str| guard.authenticate(remote, Some(format!("Bearer {token}").as_bytes()));
         let token = admins::token("ci", &secret);
-        let ci = Admitted { name: "ci".into(), role: Role::Viewer, from: "127.0.0.1".into() };
+        let ci = Principal { name: "ci".into(), role: Role::Viewer, from: "127.0.0.1".into() };
         assert_eq!(ask(&token), Some(ci.clone()));
-        assert!(ci.may(Need::See).is_ok() && ci.may(Need::Operate).is_err());
+        assert!(ci.authorize(Need::See).is_ok() && ci.authorize(Need::Operate).is_err());
         for wrong in [&token[1..], &token[..token.len() - 1], &token.replace("ci:", "cd:"), "ci:", ":", "ci"] {
             assert_eq!(ask(wrong), None, "{wrong}");
         }

@@ -66,7 +66,7 @@ pub(super) fn listener(view: Listener) -> wire::Listener {
     }
 }
 
-pub(super) fn order(order: &wire::ListenerOrder) -> Option<Order> {
+pub(super) fn listener_command(order: &wire::ListenerOrder) -> Option<Order> {
     Some(match wire::listener_order::What::try_from(order.what).ok()? {
         wire::listener_order::What::Start => Order::Start,
         wire::listener_order::What::Stop => Order::Stop,

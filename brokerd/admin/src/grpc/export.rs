@@ -4,31 +4,31 @@
 use std::collections::VecDeque;
 use std::time::Duration;
 
-use brokerd_access::identities::{Identities, Kept};
+use brokerd_access::identities::{BackupRow, Identities};
 use parking_lot::Mutex;
 use proto::admin as wire;
 use proto::admin::node_answer::Answer;
 use proto::admin::{ExportQuestion, NodeAnswer, Piece};
-use store::archive::{self, Head, VERSION, Wanted, export, export_identities};
+use store::archive::{self, Head, PartRequest, VERSION, export, export_identities};
 use tokio::time::Instant;
 
-use super::answer::{refusal, whole};
+use super::answer::{refusal, single_page};
 use super::stored_data::StoredData;
 
 /// Limit for an answer, in bytes.
-const LIMIT: usize = 1 << 20;
+const MAX_CHUNK: usize = 1 << 20;
 /// The first byte of a cursor: a position in the store, or a buffered remainder.
-const OF_STORE: u8 = 0;
-const OF_REST: u8 = 1;
+const STORE_CURSOR: u8 = 0;
+const BUFFER_CURSOR: u8 = 1;
 /// Limit for exports that are in the middle of a record.
-const RESTS: usize = 4;
+const MAX_BUFFERED: usize = 4;
 /// A remainder is dropped if it is not read within this time.
 const TIMEOUT: Duration = Duration::from_secs(60);
 /// The watermark of a node without a store, which never receives sessions.
 const NO_STORE: &[u8] = b"memory";
 
 /// The prefix of a cursor into the stored rules. No key begins with it.
-const IN_RULES: char = '\0';
+const RULES_PREFIX: char = '\0';
 
 /// The tables whose rows are the last part of an archive: first the user database, then the stored rules.
 #[derive(Clone, Copy)]
@@ -39,42 +39,42 @@ pub(super) struct Tables<'t> {
 }
 
 impl Tables<'_> {
-    fn backup(self, after: &str) -> (Vec<Kept>, Option<Box<str>>) {
+    fn backup(self, after: &str) -> (Vec<BackupRow>, Option<Box<str>>) {
         let page = |table: Option<&Identities>, after| table.map(|table| table.backup(after)).unwrap_or_default();
-        if let Some(after) = after.strip_prefix(IN_RULES) {
+        if let Some(after) = after.strip_prefix(RULES_PREFIX) {
             let (rows, next) = page(self.rules, after);
-            return (rows, next.map(|next| format!("{IN_RULES}{next}").into()));
+            return (rows, next.map(|next| format!("{RULES_PREFIX}{next}").into()));
         }
         let (rows, next) = page(self.users, after);
-        (rows, next.or_else(|| self.rules.map(|_| IN_RULES.to_string().into())))
+        (rows, next.or_else(|| self.rules.map(|_| RULES_PREFIX.to_string().into())))
     }
 }
 
 #[derive(Debug, Default)]
-pub struct Rest(Mutex<(u64, VecDeque<One>)>);
+pub struct Remainders(Mutex<(u64, VecDeque<Remainder>)>);
 
 #[derive(Debug)]
-struct One {
+struct Remainder {
     number: u64,
     since: Instant,
     bytes: Vec<u8>,
     next: Option<Vec<u8>>,
 }
 
-impl Rest {
+impl Remainders {
     /// Truncates a chunk and buffers the remainder. Returns the next cursor.
-    fn cut(&self, bytes: &mut Vec<u8>, next: Option<Vec<u8>>) -> Vec<u8> {
-        if bytes.len() <= LIMIT {
-            return next.map(|next| [&[OF_STORE][..], &next].concat()).unwrap_or_default();
+    fn split(&self, bytes: &mut Vec<u8>, next: Option<Vec<u8>>) -> Vec<u8> {
+        if bytes.len() <= MAX_CHUNK {
+            return next.map(|next| [&[STORE_CURSOR][..], &next].concat()).unwrap_or_default();
         }
         let (last, rests) = &mut *self.0.lock();
         *last += 1;
         rests.retain(|one| one.since.elapsed() < TIMEOUT);
-        if rests.len() == RESTS {
+        if rests.len() == MAX_BUFFERED {
             rests.pop_front();
         }
-        rests.push_back(One { number: *last, since: Instant::now(), bytes: bytes.split_off(LIMIT), next });
-        [&[OF_REST][..], &last.to_be_bytes()].concat()
+        rests.push_back(Remainder { number: *last, since: Instant::now(), bytes: bytes.split_off(MAX_CHUNK), next });
+        [&[BUFFER_CURSOR][..], &last.to_be_bytes()].concat()
     }
 
     /// Returns `None` if later exports have evicted this remainder.
@@ -96,42 +96,47 @@ impl StoredData {
         };
         let head = Head { part, parts, node: self.node.as_str().into() };
         let version = if is_first_version { 1 } else { VERSION };
-        let wanted = Wanted { version, head, since: question.since };
+        let wanted = PartRequest { version, head, since: question.since };
         let piece = match question.cursor.split_first() {
-            Some((&OF_REST, number)) => match self.rest.take(number) {
-                Some((bytes, next)) => Ok(archive::Piece { bytes, next, ..archive::Piece::default() }),
-                None => Err(format!("more than {RESTS} exports are running: try again later")),
+            Some((&BUFFER_CURSOR, number)) => match self.rest.take(number) {
+                Some((bytes, next)) => Ok(archive::ExportChunk { bytes, next, ..archive::ExportChunk::default() }),
+                None => Err(format!("more than {MAX_BUFFERED} exports are running: try again later")),
             },
             cursor => {
                 let cursor = cursor.map(|(_, cursor)| cursor).unwrap_or_default();
                 if question.identities {
-                    of_tables(tables, &wanted, cursor)
+                    export_tables(tables, &wanted, cursor)
                 } else {
-                    self.of_store(&wanted, cursor, tables.users.or(tables.rules).is_some()).await
+                    self.export_store(&wanted, cursor, tables.users.or(tables.rules).is_some()).await
                 }
             }
         };
         match piece {
             Ok(mut piece) => {
-                let next = self.rest.cut(&mut piece.bytes, piece.next);
+                let next = self.rest.split(&mut piece.bytes, piece.next);
                 let (bytes, mark, is_unsettled) = (piece.bytes, piece.mark, piece.is_unsettled);
                 // brokerctl then prefers a node with a user database, which has the same rules.
                 let is_without = question.identities && tables.users.is_none();
                 let piece = Piece { bytes, mark, is_unsettled, is_without };
-                NodeAnswer { next, ..whole(Answer::Piece(piece)) }
+                NodeAnswer { next, ..single_page(Answer::Piece(piece)) }
             }
             Err(why) => refusal(&why),
         }
     }
 
-    async fn of_store(&self, wanted: &Wanted, cursor: &[u8], has_table: bool) -> Result<archive::Piece, String> {
+    async fn export_store(
+        &self,
+        wanted: &PartRequest,
+        cursor: &[u8],
+        has_table: bool,
+    ) -> Result<archive::ExportChunk, String> {
         let Some(store) = &self.store else {
             if wanted.version == 1 || !has_table {
                 return Err("`persistence.backend = memory` stores nothing to export".into());
             }
             let is_again = !wanted.since.is_empty();
             let bytes = if is_again { Vec::new() } else { export_identities(wanted, None, Vec::new(), true) };
-            return Ok(archive::Piece { bytes, mark: NO_STORE.into(), ..archive::Piece::default() });
+            return Ok(archive::ExportChunk { bytes, mark: NO_STORE.into(), ..archive::ExportChunk::default() });
         };
         if cursor.is_empty() {
             self.workers.hand_changes_over().await; // include all changes already confirmed to clients
@@ -141,7 +146,7 @@ impl StoredData {
 }
 
 /// The cursor contains the number of rows so far and the last key.
-fn of_tables(tables: Tables<'_>, wanted: &Wanted, cursor: &[u8]) -> Result<archive::Piece, String> {
+fn export_tables(tables: Tables<'_>, wanted: &PartRequest, cursor: &[u8]) -> Result<archive::ExportChunk, String> {
     if tables.users.into_iter().chain(tables.rules).any(|table| !table.is_whole()) {
         return Err(
             "this node is still copying the user database or the rules from the others: try again in a moment".into()
@@ -158,7 +163,7 @@ fn of_tables(tables: Tables<'_>, wanted: &Wanted, cursor: &[u8]) -> Result<archi
     let so_far = count.unwrap_or_default() + rows.len() as u64;
     let bytes = export_identities(wanted, count, rows, next.is_none());
     let next = next.map(|next| [&so_far.to_be_bytes()[..], next.as_bytes()].concat());
-    Ok(archive::Piece { bytes, next, ..archive::Piece::default() })
+    Ok(archive::ExportChunk { bytes, next, ..archive::ExportChunk::default() })
 }
 
 pub(super) const fn contents(of: store::archive::Contents) -> wire::Contents {
@@ -177,14 +182,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn large_record_comes_in_pieces() {
-        let (rest, whole) = (Rest::default(), (0..=255).cycle().take(2 * LIMIT + 7).collect::<Vec<u8>>());
+    fn large_record_is_chunked() {
+        let (rest, whole) = (Remainders::default(), (0..=255).cycle().take(2 * MAX_CHUNK + 7).collect::<Vec<u8>>());
         let (mut bytes, mut got, mut next) = (whole.clone(), Vec::new(), Some(vec![9]));
         for answers in 1.. {
-            let cursor = rest.cut(&mut bytes, next);
-            assert!(bytes.len() <= LIMIT);
+            let cursor = rest.split(&mut bytes, next);
+            assert!(bytes.len() <= MAX_CHUNK);
             got.extend_from_slice(&bytes);
-            if cursor[0] == OF_STORE {
+            if cursor[0] == STORE_CURSOR {
                 assert_eq!((answers, &cursor[1..]), (3, &[9][..]));
                 break;
             }
@@ -195,8 +200,9 @@ mod tests {
 
     #[test]
     fn parallel_exports_are_limited() {
-        let rest = Rest::default();
-        let cursors: Vec<_> = (0..=RESTS).map(|one| rest.cut(&mut vec![one as u8; LIMIT + 1], None)).collect();
+        let rest = Remainders::default();
+        let cursors: Vec<_> =
+            (0..=MAX_BUFFERED).map(|one| rest.split(&mut vec![one as u8; MAX_CHUNK + 1], None)).collect();
         assert!(rest.take(&cursors[0][1..]).is_none());
         for (one, cursor) in cursors.iter().enumerate().skip(1) {
             assert_eq!(rest.take(&cursor[1..]).unwrap().0, [one as u8]);

@@ -1,9 +1,10 @@
 //! Commands and queries for the user database. Converts them; `identities` makes the decisions.
 
-use brokerd_access::auth::{check_hash, check_rules, command, scram_check, scram_salt};
+use brokerd_access::auth::{check_hash, check_rules, command, scram_salt, scram_verifier};
 use brokerd_access::identities::credential::Kind as CredentialKind;
 use brokerd_access::identities::{
-    self, About, BadName, EVERYBODY, Identities, Key, Kind, New, Overlap, Refusal, Row, Secret, Stamp, orders, tokens,
+    self, About, BadName, EVERYBODY, Identities, Key, Kind, NewCredential, Overlap, Refusal, Row, Secret, Stamp,
+    orders, tokens,
 };
 use brokerd_base::time::wall_millis;
 use brokerd_config::printable;
@@ -12,14 +13,14 @@ use proto::admin::identity_order::What;
 use proto::admin::node_answer::Answer;
 use proto::admin::{IdentityOrder, NodeAnswer, ScramQuestion};
 
-use super::answer::{refusal, whole};
+use super::answer::{refusal, single_page};
 
 /// Limit for the names in a command, and for the rows in an answer.
-pub(super) const LIMIT: usize = 1000;
-pub(super) const OFF: &str =
+pub(super) const MAX_ROWS: usize = 1000;
+pub(super) const NO_USER_DB: &str =
     "this node has no user database: set `auth.identities = true` on every node, and restart it";
 
-pub(super) fn kind(text: &str) -> Option<Kind> {
+pub(super) fn parse_kind(text: &str) -> Option<Kind> {
     match text {
         "" | "identity" => Some(Kind::Identity),
         "group" => Some(Kind::Group),
@@ -31,11 +32,11 @@ pub(super) fn kind(text: &str) -> Option<Kind> {
 }
 
 /// Executes a command on all nodes. `may_be_free` is `auth.unrestricted_users`.
-pub(super) async fn order(table: &Identities, mut order: IdentityOrder, may_be_free: bool) -> NodeAnswer {
-    let (Some(kind), Ok(what)) = (kind(&order.kind), What::try_from(order.what)) else {
+pub(super) async fn handle_command(table: &Identities, mut order: IdentityOrder, may_be_free: bool) -> NodeAnswer {
+    let (Some(kind), Ok(what)) = (parse_kind(&order.kind), What::try_from(order.what)) else {
         return refusal("unsupported request of another version");
     };
-    if order.names.len() > LIMIT {
+    if order.names.len() > MAX_ROWS {
         return refusal("a request can have at most 1,000 names");
     }
     let checked = check(table, &order).await;
@@ -61,7 +62,7 @@ pub(super) async fn order(table: &Identities, mut order: IdentityOrder, may_be_f
         keys.extend(rules_of_names(table, &keys));
     }
     let (done, told) = table
-        .change_all(&keys, |key, row, stamp| carry_out(&order, what, proof.as_ref(), key, row, stamp, may_be_free))
+        .change_all(&keys, |key, row, stamp| apply_command(&order, what, proof.as_ref(), key, row, stamp, may_be_free))
         .await;
     let changed = done.iter().take(order.names.len()).filter(|done| done.is_ok()).count();
     if let Some(first) = order.names.first().filter(|_| changed > 0) {
@@ -72,7 +73,7 @@ pub(super) async fn order(table: &Identities, mut order: IdentityOrder, may_be_f
         let name = name.clone();
         match done {
             Ok(mut changed) => {
-                if table.has_name_rules(&identities::known_as(&order.tenant, &name)) {
+                if table.has_name_rules(&identities::full_name(&order.tenant, &name)) {
                     changed.note.clear(); // the note says that the user has no permissions
                 }
                 wire::IdentityChanged { name, ..changed }
@@ -84,11 +85,11 @@ pub(super) async fn order(table: &Identities, mut order: IdentityOrder, may_be_f
         }
     };
     let rows = order.names.iter().zip(done).map(changed).collect();
-    whole(Answer::IdentitiesChanged(wire::IdentitiesChanged { rows, nodes: self::told(told) }))
+    single_page(Answer::IdentitiesChanged(wire::IdentitiesChanged { rows, nodes: self::node_results(told) }))
 }
 
-pub(super) fn told(told: identities::Told) -> Vec<wire::Told> {
-    let heard = |heard: identities::Heard| wire::Told {
+pub(super) fn node_results(told: identities::NodeResults) -> Vec<wire::Told> {
+    let heard = |heard: identities::NodeResult| wire::Told {
         node: heard.node,
         error: heard.error.unwrap_or_default(),
         closed: heard.closed,
@@ -96,11 +97,11 @@ pub(super) fn told(told: identities::Told) -> Vec<wire::Told> {
     told.into_iter().map(heard).collect()
 }
 
-type Proof = (CredentialKind, Vec<u8>);
+type Verifier = (CredentialKind, Vec<u8>);
 
 /// Refuses unusable credentials and other invalid commands, before anything is written. Returns what to store instead
 /// of the secret.
-async fn check(table: &Identities, order: &IdentityOrder) -> Result<Option<Proof>, String> {
+async fn check(table: &Identities, order: &IdentityOrder) -> Result<Option<Verifier>, String> {
     if order.tokens_before > wall_millis() {
         return Err("this time is in the future, and would revoke tokens issued until then: use `now`".into());
     }
@@ -134,7 +135,7 @@ async fn check(table: &Identities, order: &IdentityOrder) -> Result<Option<Proof
         return Ok(None);
     }
     let name = order.names.first().map(String::as_str).unwrap_or_default();
-    if let Some(scram) = scram_check(table, &identities::known_as(&order.tenant, name), &order.hash).await {
+    if let Some(scram) = scram_verifier(table, &identities::full_name(&order.tenant, name), &order.hash).await {
         let is_of_one = order.names.len() == 1;
         return if is_of_one {
             Ok(Some((CredentialKind::Scram, scram?)))
@@ -171,18 +172,18 @@ fn check_clients(kind: Kind, what: What, order: &IdentityOrder) -> Result<(), St
     Ok(())
 }
 
-fn carry_out(
+fn apply_command(
     order: &IdentityOrder,
     what: What,
-    proof: Option<&Proof>,
+    proof: Option<&Verifier>,
     key: &Key,
     row: &mut Row,
     stamp: Stamp,
     may_be_free: bool,
 ) -> Result<wire::IdentityChanged, Refusal> {
-    let former = row.about.clone().filter(|_| identities::is_there(row));
-    let about = || match about(order.about.clone().unwrap_or_default()) {
-        about if key.kind == Kind::Identity => identities::bound(about, former.as_ref(), may_be_free),
+    let former = row.about.clone().filter(|_| identities::row_exists(row));
+    let about = || match about_from_wire(order.about.clone().unwrap_or_default()) {
+        about if key.kind == Kind::Identity => identities::mark_restricted(about, former.as_ref(), may_be_free),
         about => about,
     };
     let mut changed = wire::IdentityChanged::default();
@@ -190,29 +191,31 @@ fn carry_out(
         What::Add => {
             orders::make(row, stamp, about())?;
             if !order.has_none && key.kind == Kind::Identity {
-                changed = credential(order, proof, row, stamp, None)?;
+                changed = add_credential(order, proof, row, stamp, None)?;
             }
-            changed.note = note(key, row);
+            changed.note = no_group_hint(key, row);
         }
         What::Rotate => {
             orders::drop_unused(row, &order.label);
             let micros = |millis: u64| millis.saturating_mul(1000);
             let overlap = Overlap { keep_old: micros(order.keep_old_ms), until: micros(order.old_until) };
-            changed = credential(order, proof, row, stamp, Some(overlap))?;
+            changed = add_credential(order, proof, row, stamp, Some(overlap))?;
         }
         What::RollBack => changed.credential = orders::roll_back(row, stamp)?,
         What::Revoke => {
             orders::revoke(row, Some(&*order.credential).filter(|id| !id.is_empty()))?;
             changed.credential.clone_from(&order.credential);
         }
-        What::RevokeTokens if key.kind == Kind::Ban => tokens::void(row, order.tokens_before.saturating_mul(1000))?,
+        What::RevokeTokens if key.kind == Kind::Ban => {
+            tokens::revoke_before(row, order.tokens_before.saturating_mul(1000))?
+        }
         What::Disable => orders::disable(row, stamp)?,
         What::Enable => orders::enable(row)?,
         What::Delete => orders::delete(row)?,
-        What::Edit if key.kind != Kind::Identity && !identities::is_there(row) => orders::make(row, stamp, about())?,
+        What::Edit if key.kind != Kind::Identity && !identities::row_exists(row) => orders::make(row, stamp, about())?,
         What::Edit => {
-            orders::edit(row, stamp, about(), seen(&order.seen)?)?;
-            changed.note = note(key, row);
+            orders::edit(row, stamp, about(), parse_stamp(&order.seen)?)?;
+            changed.note = no_group_hint(key, row);
         }
         What::Nothing | What::RevokeTokens => {
             return Err(Refusal::Wrong("unsupported request of another version".into()));
@@ -222,13 +225,14 @@ fn carry_out(
 }
 
 /// Whether neither a user's own rules nor its groups allow anything.
-pub(super) fn has_no_rights(row: &Row) -> bool {
-    let has_none = |about: &About| identities::is_bound(about) && about.groups.len() == 1 && about.rules.is_empty();
+pub(super) fn has_no_permissions(row: &Row) -> bool {
+    let has_none =
+        |about: &About| identities::is_restricted(about) && about.groups.len() == 1 && about.rules.is_empty();
     row.about.as_ref().is_some_and(has_none)
 }
 
-fn note(key: &Key, row: &Row) -> String {
-    if key.kind != Kind::Identity || !has_no_rights(row) {
+fn no_group_hint(key: &Key, row: &Row) -> String {
+    if key.kind != Kind::Identity || !has_no_permissions(row) {
         return String::new();
     }
     let next = command("brokerctl users edit --group GROUP", &key.tenant, &key.name);
@@ -238,9 +242,9 @@ fn note(key: &Key, row: &Row) -> String {
     )
 }
 
-fn credential(
+fn add_credential(
     order: &IdentityOrder,
-    proof: Option<&Proof>,
+    proof: Option<&Verifier>,
     row: &mut Row,
     stamp: Stamp,
     replaces: Option<Overlap>,
@@ -248,20 +252,20 @@ fn credential(
     let secret = Secret::generate().ok_or_else(|| Refusal::Wrong("the system provides no random numbers".into()))?;
     let (mut new, mut text) = (secret.credential(), secret.text);
     if let Some((kind, check)) = proof.cloned() {
-        new = New { kind, check, ..new };
+        new = NewCredential { kind, check, ..new };
         text = String::new();
     }
     let id = new.id.clone();
-    orders::add(row, stamp, New { label: order.label.clone(), replaces, ..new })?;
+    orders::add(row, stamp, NewCredential { label: order.label.clone(), replaces, ..new })?;
     Ok(wire::IdentityChanged { credential: id, secret: text, ..Default::default() })
 }
 
-pub(super) fn about(about: wire::IdentityAbout) -> About {
+pub(super) fn about_from_wire(about: wire::IdentityAbout) -> About {
     let wire::IdentityAbout { label, groups, rules, client_ids, messages_rate, bytes_rate } = about;
     About { label, groups, rules, client_ids, messages_rate, bytes_rate, ..About::default() }
 }
 
-fn seen(text: &str) -> Result<Option<Stamp>, Refusal> {
+fn parse_stamp(text: &str) -> Result<Option<Stamp>, Refusal> {
     if text.is_empty() {
         return Ok(None);
     }
@@ -271,12 +275,12 @@ fn seen(text: &str) -> Result<Option<Stamp>, Refusal> {
 
 /// The parameters for hashing a password with SCRAM. Also answers for unknown names.
 pub(super) async fn scram(table: Option<&Identities>, ask: &ScramQuestion) -> NodeAnswer {
-    let Some(table) = table else { return refusal(OFF) };
+    let Some(table) = table else { return refusal(NO_USER_DB) };
     if let Err(why) = Key::of_tenant(Kind::Identity, &ask.tenant, &ask.name) {
         return refusal(&why.to_string());
     }
-    match scram_salt(table, &identities::known_as(&ask.tenant, &ask.name)).await {
-        Some((rounds, salt)) => whole(Answer::Scram(wire::Scram { rounds, salt })),
+    match scram_salt(table, &identities::full_name(&ask.tenant, &ask.name)).await {
+        Some((rounds, salt)) => single_page(Answer::Scram(wire::Scram { rounds, salt })),
         None => refusal("this node has not compared its user database with the other nodes yet: try again"),
     }
 }

@@ -22,10 +22,10 @@ use tonic::transport::server::Connected;
 /// Limit for connections. Further ones are closed and counted.
 const MAX_CONNECTIONS: usize = 256;
 /// The length of HTTP/2's connection preface (RFC 9113, 3.4).
-const PREFACE: usize = 24;
+const PREFACE_LEN: usize = 24;
 const PREFACE_TIMEOUT: Duration = Duration::from_secs(5);
 /// The pause after a failed accept, for example without free file descriptors.
-const RETRY: Duration = Duration::from_millis(100);
+const RETRY_DELAY: Duration = Duration::from_millis(100);
 
 #[derive(Debug)]
 pub(super) enum Listener {
@@ -62,7 +62,7 @@ impl Incoming {
             Listener::Tcp(sockets) => ready!(sockets.poll_accept(context)).and_then(|(stream, from)| {
                 stream.set_nodelay(true)?;
                 let io = match &self.tls {
-                    Some(tls) => Io::Greeting(Box::new(TlsAcceptor::from(tls.config()).accept(stream))),
+                    Some(tls) => Io::Handshaking(Box::new(TlsAcceptor::from(tls.config()).accept(stream))),
                     None => Io::Tcp(stream),
                 };
                 Ok((io, Caller::Remote(from)))
@@ -81,7 +81,7 @@ impl Stream for Incoming {
                 self.retry = None;
             }
             let Ok((io, caller)) = ready!(self.poll_accept(context)) else {
-                self.retry = Some(Box::pin(tokio::time::sleep(RETRY)));
+                self.retry = Some(Box::pin(tokio::time::sleep(RETRY_DELAY)));
                 continue;
             };
             match self.permits.clone().try_acquire_owned() {
@@ -95,7 +95,7 @@ impl Stream for Incoming {
 enum Io {
     Unix(UnixStream),
     Tcp(TcpStream),
-    Greeting(Box<Accept<TcpStream>>),
+    Handshaking(Box<Accept<TcpStream>>),
     Tls(Box<TlsStream<TcpStream>>),
 }
 
@@ -105,14 +105,14 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Duplex for S {}
 impl Io {
     /// The stream, once the TLS handshake is complete.
     fn poll_open(&mut self, context: &mut Context<'_>) -> Poll<io::Result<Pin<&mut dyn Duplex>>> {
-        if let Self::Greeting(accept) = self {
+        if let Self::Handshaking(accept) = self {
             *self = Self::Tls(Box::new(ready!(Pin::new(&mut **accept).poll(context))?));
         }
         Poll::Ready(Ok(match self {
             Self::Unix(stream) => Pin::new(stream),
             Self::Tcp(stream) => Pin::new(stream),
             Self::Tls(stream) => Pin::new(&mut **stream),
-            Self::Greeting(_) => return Poll::Pending, // unreachable: the handshake is complete
+            Self::Handshaking(_) => return Poll::Pending, // unreachable: the handshake is complete
         }))
     }
 }
@@ -128,7 +128,7 @@ pub(super) struct Connection {
 impl Connection {
     fn new(io: Io, caller: Caller, permit: OwnedSemaphorePermit) -> Self {
         let deadline = Box::pin(tokio::time::sleep(PREFACE_TIMEOUT));
-        Self { io, caller, preface: Some((PREFACE, deadline)), _permit: permit }
+        Self { io, caller, preface: Some((PREFACE_LEN, deadline)), _permit: permit }
     }
 }
 
@@ -184,18 +184,18 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_connection_that_does_not_begin_is_closed() {
+    async fn incomplete_preface_times_out() {
         let (mut connection, mut theirs) = connection();
         theirs.write_all(b"PRI * HTTP/2").await.unwrap();
-        let error = connection.read_exact(&mut [0; PREFACE]).await.unwrap_err();
+        let error = connection.read_exact(&mut [0; PREFACE_LEN]).await.unwrap_err();
         assert_eq!(error.kind(), io::ErrorKind::TimedOut);
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_connection_that_began_may_idle() {
+    async fn connection_may_idle_after_preface() {
         let (mut connection, mut theirs) = connection();
-        theirs.write_all(&[0; PREFACE]).await.unwrap();
-        connection.read_exact(&mut [0; PREFACE]).await.unwrap();
+        theirs.write_all(&[0; PREFACE_LEN]).await.unwrap();
+        connection.read_exact(&mut [0; PREFACE_LEN]).await.unwrap();
         let idle = tokio::time::timeout(PREFACE_TIMEOUT * 3, connection.read_u8()).await;
         assert!(idle.is_err(), "closed while idle: {idle:?}");
     }

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use brokerd_access::auth::Rules;
+use brokerd_access::auth::Policy;
 use brokerd_base::metrics::{Histogram, Metrics};
 use brokerd_base::registry::Boxed;
 use brokerd_base::router::Index;
@@ -10,10 +10,10 @@ use brokerd_base::tickets::{KeyView, Tickets};
 use brokerd_base::trace::Traces;
 use brokerd_engine::listener::{Certificate, ControlError, Listeners};
 use brokerd_engine::worker::view::{ClientView, Count, SubscriptionView};
-use brokerd_engine::worker::{AccessRequest, Cursor, Explanation, Page, Placed, RefusedRequest, Workers};
+use brokerd_engine::worker::{AccessRequest, Cursor, Explanation, IndexedRow, Page, RefusedRequest, Workers};
 use tokio::time::Instant;
 
-use super::page::ROWS;
+use super::page::MAX_PAGE_ROWS;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Listener {
@@ -65,7 +65,7 @@ pub trait Local: Send + Sync {
         Box::pin(async move {
             let (mut ids, mut from) = (Vec::new(), None);
             loop {
-                let (rows, next) = self.clients(from, ROWS).await;
+                let (rows, next) = self.clients(from, MAX_PAGE_ROWS).await;
                 ids.extend(rows.into_iter().map(|row| row.client_id));
                 if next.is_none() {
                     return ids;
@@ -82,7 +82,7 @@ pub trait Local: Send + Sync {
             ids
         })
     }
-    fn clients_named<'a>(&'a self, client_ids: &'a [Arc<str>]) -> Boxed<'a, Vec<Placed<ClientView>>> {
+    fn clients_named<'a>(&'a self, client_ids: &'a [Arc<str>]) -> Boxed<'a, Vec<IndexedRow<ClientView>>> {
         Box::pin(async move {
             let mut views = Vec::new();
             for (place, client_id) in client_ids.iter().enumerate() {
@@ -96,7 +96,7 @@ pub trait Local: Send + Sync {
         client_ids: &'a [Arc<str>],
         behind: Option<String>,
         limit: usize,
-    ) -> Boxed<'a, Vec<Placed<SubscriptionView>>> {
+    ) -> Boxed<'a, Vec<IndexedRow<SubscriptionView>>> {
         Box::pin(async move {
             let mut views = Vec::new();
             for (place, client_id) in client_ids.iter().enumerate() {
@@ -132,7 +132,7 @@ pub trait Local: Send + Sync {
     fn traces(&self) -> Option<&Traces> {
         None
     }
-    fn rules(&self) -> Boxed<'_, Option<Arc<Rules>>> {
+    fn rules(&self) -> Boxed<'_, Option<Arc<Policy>>> {
         Box::pin(std::future::ready(None))
     }
     fn explain(&self, _request: AccessRequest) -> Boxed<'_, Option<Explanation>> {
@@ -178,7 +178,7 @@ impl Local for LocalParts {
     fn first_client_ids(&self, count: usize) -> Boxed<'_, Vec<Arc<str>>> {
         Box::pin(self.workers.first_client_ids(count))
     }
-    fn clients_named<'a>(&'a self, client_ids: &'a [Arc<str>]) -> Boxed<'a, Vec<Placed<ClientView>>> {
+    fn clients_named<'a>(&'a self, client_ids: &'a [Arc<str>]) -> Boxed<'a, Vec<IndexedRow<ClientView>>> {
         Box::pin(self.workers.clients_named(client_ids))
     }
     fn subscriptions_named<'a>(
@@ -186,7 +186,7 @@ impl Local for LocalParts {
         client_ids: &'a [Arc<str>],
         behind: Option<String>,
         limit: usize,
-    ) -> Boxed<'a, Vec<Placed<SubscriptionView>>> {
+    ) -> Boxed<'a, Vec<IndexedRow<SubscriptionView>>> {
         Box::pin(self.workers.subscriptions_named(client_ids, behind, limit))
     }
     fn count(&self) -> Boxed<'_, Count> {
@@ -242,7 +242,7 @@ impl Local for LocalParts {
     fn traces(&self) -> Option<&Traces> {
         Some(self.workers.traces())
     }
-    fn rules(&self) -> Boxed<'_, Option<Arc<Rules>>> {
+    fn rules(&self) -> Boxed<'_, Option<Arc<Policy>>> {
         Box::pin(self.workers.rules())
     }
     fn explain(&self, request: AccessRequest) -> Boxed<'_, Option<Explanation>> {

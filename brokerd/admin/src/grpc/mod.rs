@@ -4,31 +4,29 @@
 mod admins;
 mod alarm_history;
 mod answer;
-mod ask;
 mod asker;
-mod audited;
+mod audit_log;
 mod authz;
 mod bans;
 mod bridges;
 mod caller;
+mod capacity;
+mod cluster_ops;
 mod convert;
 mod export;
+mod fanout;
 mod identities;
 mod import;
-mod imported;
 mod incoming;
-mod listed;
 mod local;
 mod nodes;
-mod outside;
 mod page;
+mod permissions;
 mod query;
 mod reload;
-mod rights;
 mod role;
-mod room;
 mod routes;
-mod ruling;
+mod rule_api;
 mod select;
 mod service;
 mod sessions;
@@ -39,28 +37,30 @@ mod top;
 mod topic_tree;
 mod topics;
 mod traces;
+mod user_import;
+mod user_list;
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
 pub use answer::{NodeInfo, ThisNode};
-pub use asker::{Asker, Dashboard, Parts, Take};
-pub use bridges::Bridging;
+pub use asker::{ApplyFn, Asker, Dashboard, Parts};
+pub use bridges::BridgeControl;
 use brokerd_base::metrics::Counters;
 use brokerd_config as config;
 use brokerd_engine::listener::Service;
-pub use export::Rest;
+pub use cluster_ops::{Doctor, Listing, Outside, ReloadSecrets};
+pub use export::Remainders;
 pub use import::{Import, Imported, Spool};
 pub use local::{Gauge, Listener, ListenersView, Local, LocalParts, Order, ReloadAccess};
 pub use nodes::Nodes;
-pub use outside::{Doctor, Listing, Outside, ReloadSecrets};
 use proto::admin::admin_server::AdminServer;
 use proto::admin::query_server::QueryServer;
 use proto::endpoint::Endpoint;
 pub use reload::{ReloadMode, Reloaded, Reloading};
 pub use role::{Need, Role};
-pub use ruling::Ruling;
+pub use rule_api::RuleControl;
 pub use socket::StartError;
 pub use stored_data::StoredData;
 use tokio::task::JoinHandle;
@@ -76,7 +76,7 @@ const MAX_REQUEST: usize = 256 * 1024;
 /// Limit for concurrent requests of a connection. HTTP/2 delays further ones.
 const MAX_STREAMS: u32 = 32;
 const KEEPALIVE: Duration = Duration::from_secs(20);
-const GRACE: Duration = Duration::from_millis(500);
+const STOP_TIMEOUT: Duration = Duration::from_millis(500);
 
 pub struct AdminParts {
     pub listen: config::Endpoint,
@@ -94,7 +94,7 @@ pub struct Admin {
     endpoint: Endpoint,
     stop: CancellationToken,
     task: JoinHandle<()>,
-    _files: socket::Files,
+    _files: socket::FileGuard,
 }
 
 impl Admin {
@@ -107,7 +107,7 @@ impl Admin {
     /// Refuses new requests, waits up to half a second for running ones, and stops.
     pub async fn stop(mut self) {
         self.stop.cancel();
-        let _ = tokio::time::timeout(GRACE, &mut self.task).await;
+        let _ = tokio::time::timeout(STOP_TIMEOUT, &mut self.task).await;
     }
 }
 
@@ -140,7 +140,7 @@ pub async fn serve(parts: AdminParts) -> Result<Admin, StartError> {
 pub async fn serve_with(parts: AdminParts, tls: Option<Arc<Service>>) -> Result<Admin, StartError> {
     let bound = socket::bind(&parts.listen, &parts.runtime_dir, tls.is_some()).await?;
     if let Some(nodes) = &parts.nodes {
-        parts.this_node.sees(nodes);
+        parts.this_node.set_nodes(nodes);
     }
     let admins = parts.this_node.identities().cloned();
     let (endpoint, files) = (bound.endpoint, bound.files);
@@ -150,7 +150,7 @@ pub async fn serve_with(parts: AdminParts, tls: Option<Arc<Service>>) -> Result<
     let mut admin = AdminServer::new(service).max_decoding_message_size(MAX_REQUEST);
     // Both services are always ready. The router of tonic would add axum to the build.
     let service = tower::service_fn(move |request: hyper::Request<tonic::body::Body>| {
-        if query::has_path(request.uri().path()) { query.call(request) } else { admin.call(request) }
+        if query::serves_path(request.uri().path()) { query.call(request) } else { admin.call(request) }
     });
     let service = InterceptedService::new(service, caller::Guard::new(bound.token, admins));
     let stop = CancellationToken::new();

@@ -4,21 +4,21 @@ use prost::Message;
 use proto::admin::{ListQuestion, PageCursor};
 
 /// Limit for the rows of a page, whatever was requested.
-pub(super) const ROWS: usize = 2000;
+pub(super) const MAX_PAGE_ROWS: usize = 2000;
 /// Limit for the encoded bytes of a page. A single longer row is allowed.
-pub(super) const BYTES: usize = 256 * 1024;
+pub(super) const MAX_PAGE_BYTES: usize = 256 * 1024;
 
 #[derive(Debug)]
-pub(super) struct Wanted {
+pub(super) struct PageRequest {
     pub(super) cursor: PageCursor,
     pub(super) rows: usize,
 }
 
-impl Wanted {
+impl PageRequest {
     /// Reads a request. `None` if its cursor is invalid.
-    pub(super) fn of(question: &ListQuestion) -> Option<Self> {
+    pub(super) fn parse(question: &ListQuestion) -> Option<Self> {
         let cursor = PageCursor::decode(question.cursor.as_slice()).ok()?;
-        let rows = usize::try_from(question.limit).unwrap_or(ROWS).clamp(1, ROWS);
+        let rows = usize::try_from(question.limit).unwrap_or(MAX_PAGE_ROWS).clamp(1, MAX_PAGE_ROWS);
         Some(Self { cursor, rows })
     }
 }
@@ -29,9 +29,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_cursor_of_junk_is_refused() {
+    fn invalid_cursor_is_refused() {
         let question = |cursor: &[u8]| ListQuestion { cursor: cursor.to_vec(), ..ListQuestion::default() };
-        assert!(Wanted::of(&question(b"\xff\xff\xff")).is_none());
-        assert!(Wanted::of(&question(b"\x0a\x02\xff\xff")).is_none(), "a name is text");
+        assert!(PageRequest::parse(&question(b"\xff\xff\xff")).is_none());
+        assert!(PageRequest::parse(&question(b"\x0a\x02\xff\xff")).is_none(), "a name is text");
     }
 }

@@ -13,36 +13,36 @@ use tonic::{Request, Response, Status};
 
 use super::answer::ThisNode;
 use super::authz;
-use super::caller::Admitted;
+use super::caller::Principal;
 use super::nodes::Nodes;
 use super::role::Need;
 
 /// Timeout for a request to another node, which may wait for an external source.
 const TIMEOUT: Duration = Duration::from_secs(30);
-const UNKNOWN: &str = "the node does not know this question: upgrade it";
+const UNSUPPORTED: &str = "the node does not know this question: upgrade it";
 
 pub(super) struct Service {
     pub(super) this: Arc<ThisNode>,
     pub(super) nodes: Option<Arc<dyn Nodes>>,
 }
 
-pub(super) fn has_path(path: &str) -> bool {
+pub(super) fn serves_path(path: &str) -> bool {
     path.split('/').nth(1) == Some(query_server::SERVICE_NAME)
 }
 
 #[tonic::async_trait]
 impl Query for Service {
     async fn ask(&self, request: Request<QueryRequest>) -> Result<Response<QueryReply>, Status> {
-        let (who, request) = (Admitted::of(&request)?, request.into_inner());
+        let (who, request) = (Principal::from_request(&request)?, request.into_inner());
         let (need, question) = match &request.question {
             Some(question @ Question::Access(_)) => (Need::Secure, question),
             Some(question @ Question::Refusals(_)) => (Need::See, question),
             Some(question @ Question::Rebalance(_)) => (Need::Operate, question),
-            _ => return Err(Status::unimplemented(UNKNOWN)),
+            _ => return Err(Status::unimplemented(UNSUPPORTED)),
         };
         let audit = self.this.audit().filter(|_| matches!(question, Question::Rebalance(_)));
         let entry = audit.map(|audit| {
-            super::audited::PendingAuditEntry::new(
+            super::audit_log::PendingAuditEntry::new(
                 audit.clone(),
                 &who,
                 ("rebalance start", String::new()),
@@ -51,14 +51,14 @@ impl Query for Service {
             )
         });
         let reply = async {
-            who.may(need)?;
+            who.authorize(need)?;
             self.ask_node(&request, question).await
         }
         .await;
         if let Some(entry) = entry {
             match reply.as_ref().map(|reply| &reply.get_ref().answer) {
-                Ok(Some(Answer::Error(why))) => entry.end::<()>(&Err(Status::failed_precondition(why))),
-                _ => entry.end(&reply),
+                Ok(Some(Answer::Error(why))) => entry.record_result::<()>(&Err(Status::failed_precondition(why))),
+                _ => entry.record_result(&reply),
             }
         }
         reply
@@ -78,7 +78,7 @@ impl Service {
                 .map_err(|error| Status::internal(format!("the answer of `{name}` is unreadable: {error}")))?
         };
         match reply.answer {
-            None | Some(Answer::Unknown(_)) => Err(Status::unimplemented(UNKNOWN)),
+            None | Some(Answer::Unknown(_)) => Err(Status::unimplemented(UNSUPPORTED)),
             Some(_) => Ok(Response::new(reply)),
         }
     }
@@ -92,13 +92,13 @@ pub(super) async fn reply(this: &ThisNode, question: &Question) -> QueryReply {
         }
         Question::Refusals(client_id) => {
             let mut refusals = QueryRefusals::default();
-            refusals.rows = this.local.refusals(client_id).await.into_iter().map(refusal).collect();
+            refusals.rows = this.local.refusals(client_id).await.into_iter().map(refusal_row).collect();
             Answer::Refusals(refusals)
         }
         Question::Rebalance(part) => rebalance(this, part)
             .await
             .map_or_else(|why| Answer::Error(why.into()), |()| Answer::Started(<_>::default())),
-        _ => Answer::Unknown(UNKNOWN.into()),
+        _ => Answer::Unknown(UNSUPPORTED.into()),
     });
     reply
 }
@@ -123,7 +123,7 @@ async fn rebalance(this: &ThisNode, part: &proto::admin::QueryRebalance) -> Resu
     }
 }
 
-fn refusal(refused: RefusedRequest) -> QueryRefusal {
+fn refusal_row(refused: RefusedRequest) -> QueryRefusal {
     let mut row = QueryRefusal::default();
     (row.at, row.count) = (refused.at, refused.count);
     (row.action, row.topic) = (refused.action.into(), refused.topic.into());

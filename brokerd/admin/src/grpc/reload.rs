@@ -8,7 +8,7 @@ use proto::admin as wire;
 use proto::admin::NodeAnswer;
 use proto::admin::node_answer::Answer;
 
-use super::answer::{refusal, whole};
+use super::answer::{refusal, single_page};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ReloadMode {
@@ -39,7 +39,7 @@ pub(super) async fn reply(reloading: Option<Arc<dyn Reloading>>, mode: ReloadMod
         new: new.unwrap_or_default(),
         needs_restart: effect == Effect::Restart,
     };
-    whole(Answer::ConfReloaded(match reloading.reload(mode).await {
+    single_page(Answer::ConfReloaded(match reloading.reload(mode).await {
         Ok(Reloaded { changes, warnings }) => {
             wire::ConfReloaded { changes: changes.into_iter().map(row).collect(), warnings, error: String::new() }
         }

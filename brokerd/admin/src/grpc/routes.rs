@@ -10,9 +10,9 @@ use proto::admin::node_answer::Answer;
 use proto::admin::node_question::Question;
 use proto::admin::{ListQuestion, NodeAnswer, NodeQuestion, PageCursor};
 
-use super::answer::{refusal, whole};
-use super::outside::Outside;
-use super::page::{ROWS, Wanted};
+use super::answer::{refusal, single_page};
+use super::cluster_ops::Outside;
+use super::page::{MAX_PAGE_ROWS, PageRequest};
 
 /// Timeout for fetching all route names from a member.
 const TIMEOUT: Duration = Duration::from_secs(4);
@@ -35,17 +35,17 @@ impl Outside {
                 .collect(),
         };
         match brokerd_base::blocking(look).await {
-            Ok(sums) => whole(Answer::RouteSums(sums)),
+            Ok(sums) => single_page(Answer::RouteSums(sums)),
             Err(error) => refusal(&error.to_string()),
         }
     }
 
     pub(super) async fn routes_of(&self, list: &ListQuestion) -> NodeAnswer {
-        let Some(wanted) = Wanted::of(list) else { return refusal("invalid cursor for this node") };
+        let Some(wanted) = PageRequest::parse(list) else { return refusal("invalid cursor for this node") };
         let owner = list.only.clone().unwrap_or_else(|| self.node.clone());
         let mut failure = None;
         let gathered = async {
-            self.gather(&owner).await.unwrap_or_else(|why| {
+            self.collect_routes(&owner).await.unwrap_or_else(|why| {
                 failure = Some(why);
                 Vec::new()
             })
@@ -55,16 +55,16 @@ impl Outside {
             return refusal(&format!("only `{owner}` knows the names of its routes: {why}"));
         }
         let next = page.next.map(|after| PageCursor { after: Some(after), ..PageCursor::default() }.encode_to_vec());
-        let answer = whole(Answer::Topics(wire::Topics { rows: page.rows }));
+        let answer = single_page(Answer::Topics(wire::Topics { rows: page.rows }));
         NodeAnswer { next: next.unwrap_or_default(), ..answer }
     }
 
-    async fn gather(&self, owner: &str) -> Result<Vec<Arc<str>>, String> {
+    async fn collect_routes(&self, owner: &str) -> Result<Vec<Arc<str>>, String> {
         let (index, of) = (self.index.clone(), owner.to_owned());
         let gathering = match self.cluster.clone() {
             _ if owner == self.node => brokerd_base::blocking(move || index.local_filters()),
             Some(cluster) => {
-                let names = tokio::time::timeout(TIMEOUT, names(&cluster, owner)).await;
+                let names = tokio::time::timeout(TIMEOUT, fetch_names(&cluster, owner)).await;
                 let names = names.map_err(|_| AskError::Silent(owner.to_owned()).to_string())??;
                 brokerd_base::blocking(move || cluster.held_routes(&of, &names))
             }
@@ -75,8 +75,9 @@ impl Outside {
 }
 
 /// The routes of a member, from the member itself.
-async fn names(cluster: &Cluster, owner: &str) -> Result<Vec<Arc<str>>, String> {
-    let mut list = ListQuestion { only: Some(owner.to_owned()), limit: ROWS as u32, ..ListQuestion::default() };
+async fn fetch_names(cluster: &Cluster, owner: &str) -> Result<Vec<Arc<str>>, String> {
+    let mut list =
+        ListQuestion { only: Some(owner.to_owned()), limit: MAX_PAGE_ROWS as u32, ..ListQuestion::default() };
     let mut names = Vec::new();
     loop {
         let question = NodeQuestion { question: Some(Question::RoutesOf(list.clone())) }.encode_to_vec();

@@ -12,33 +12,35 @@ use proto::lists::{AUDIT, BANS, CLIENTS, Filter, List, Order, RETAINED, Rows, SE
 use tokio::time::Instant;
 
 use super::answer::{ThisNode, refusal};
-use super::ask;
-use super::page::{BYTES, ROWS};
-use super::topics::IsWanted;
+use super::fanout;
+use super::page::{MAX_PAGE_BYTES, MAX_PAGE_ROWS};
+use super::topics::NameFilter;
 
 /// The longest time spent on one answer, because the caller waits and the node has other work.
-const POLL_INTERVAL: Duration = Duration::from_millis(250);
+const TIME_BUDGET: Duration = Duration::from_millis(250);
 
 impl ThisNode {
     /// Returns the selected rows. `None` if this version does not know a column or an operator. The caller then gets
     /// all rows.
-    pub(super) async fn selected(&self, question: &Question, select: &Select) -> Option<NodeAnswer> {
+    pub(super) async fn select_rows(&self, question: &Question, select: &Select) -> Option<NodeAnswer> {
         match select.list.as_str() {
             // Reading the pages would delete the messages.
             _ if matches!(question, Question::RetainerClean(_)) => Some(refusal("what is removed is not selected so")),
-            "audit" => self.choose(&AUDIT, question.clone(), select, Some(change)).await,
-            "clients" => self.choose(&CLIENTS, question.clone(), select, Some(client)).await,
-            "sessions" => self.choose(&SESSIONS, question.clone(), select, Some(client)).await,
-            "subscriptions" => self.choose(&SUBSCRIPTIONS, question.clone(), select, Some(subscription)).await,
-            "topics" => self.choose(&TOPICS, question.clone(), select, None).await,
-            "bans" => self.choose(&BANS, question.clone(), select, None).await,
-            "retained" => self.choose(&RETAINED, question.clone(), select, None).await,
+            "audit" => self.filter_and_sort(&AUDIT, question.clone(), select, Some(audit_stub)).await,
+            "clients" => self.filter_and_sort(&CLIENTS, question.clone(), select, Some(client_stub)).await,
+            "sessions" => self.filter_and_sort(&SESSIONS, question.clone(), select, Some(client_stub)).await,
+            "subscriptions" => {
+                self.filter_and_sort(&SUBSCRIPTIONS, question.clone(), select, Some(subscription_stub)).await
+            }
+            "topics" => self.filter_and_sort(&TOPICS, question.clone(), select, None).await,
+            "bans" => self.filter_and_sort(&BANS, question.clone(), select, None).await,
+            "retained" => self.filter_and_sort(&RETAINED, question.clone(), select, None).await,
             _ => None,
         }
     }
 
     /// `named` makes a row with only a name. Filters on names can thus run before the full rows are built.
-    async fn choose<R: Rows>(
+    async fn filter_and_sort<R: Rows>(
         &self,
         list: &List<R>,
         mut question: Question,
@@ -49,14 +51,14 @@ impl ThisNode {
         let order = Order::parse(list, &select.sort).ok()?;
         let first = usize::try_from(select.first).ok().filter(|first| *first > 0).unwrap_or(usize::MAX);
         let (begun, node) = (Instant::now(), self.name());
-        let is_wanted = named.and_then(|row| by_name(list, select, row));
+        let is_wanted = named.and_then(|row| name_filter(list, select, row));
         let (mut rows, mut matched): (Vec<R>, u64) = (Vec::new(), 0);
         loop {
             let page = match &question {
                 Question::Clients(list) => self.clients(list, is_wanted.as_ref()).await,
                 Question::Subscriptions(list) => self.subscriptions(list, is_wanted.as_ref()).await,
-                Question::Audit(list) => self.audited(list, is_wanted.as_ref()).await,
-                _ => self.reply_again(question.clone()).await,
+                Question::Audit(list) => self.audit_page(list, is_wanted.as_ref()).await,
+                _ => self.reply_boxed(question.clone()).await,
             };
             if let Some(Answer::Error(_)) = &page.answer {
                 return Some(page);
@@ -69,35 +71,36 @@ impl ThisNode {
                 rows.sort_unstable_by(|a, b| order.compare((node, a), (node, b)));
                 rows.truncate(first);
             }
-            let is_full = rows.len() >= ROWS || rows.iter().map(R::encoded_len).sum::<usize>() >= BYTES;
-            if page.next.is_empty() || is_full || begun.elapsed() > POLL_INTERVAL {
+            let is_full =
+                rows.len() >= MAX_PAGE_ROWS || rows.iter().map(R::encoded_len).sum::<usize>() >= MAX_PAGE_BYTES;
+            if page.next.is_empty() || is_full || begun.elapsed() > TIME_BUDGET {
                 return Some(NodeAnswer { answer: Some(R::answer(rows)), next: page.next, total: matched });
             }
-            ask::list(&mut question)?.cursor = page.next;
+            fanout::list_params(&mut question)?.cursor = page.next;
         }
     }
 
-    fn reply_again(&self, question: Question) -> Boxed<'_, NodeAnswer> {
+    fn reply_boxed(&self, question: Question) -> Boxed<'_, NodeAnswer> {
         Box::pin(self.reply(NodeQuestion { question: Some(question) }))
     }
 }
 
 /// The part of the filter that concerns names, if any. It avoids building rows for other clients, and searches the
 /// names in bulk changes.
-fn by_name<R: 'static>(list: &List<R>, select: &Select, row: fn(&str) -> R) -> Option<IsWanted> {
+fn name_filter<R: 'static>(list: &List<R>, select: &Select, row: fn(&str) -> R) -> Option<NameFilter> {
     let filter = Filter::parse(list, &select.filters).ok()?;
     let filter = if list.name == AUDIT.name { filter.looking_for("subject") } else { filter.of_column("clientid") };
-    (!filter.is_empty()).then(|| Arc::new(move |name: &str| filter.matches(&row(name), "")) as IsWanted)
+    (!filter.is_empty()).then(|| Arc::new(move |name: &str| filter.matches(&row(name), "")) as NameFilter)
 }
 
-fn change(subject: &str) -> AuditRow {
+fn audit_stub(subject: &str) -> AuditRow {
     AuditRow { subject: subject.into(), ..AuditRow::default() }
 }
 
-fn client(client_id: &str) -> Client {
+fn client_stub(client_id: &str) -> Client {
     Client { client_id: client_id.into(), ..Client::default() }
 }
 
-fn subscription(client_id: &str) -> Subscription {
+fn subscription_stub(client_id: &str) -> Subscription {
     Subscription { client_id: client_id.into(), ..Subscription::default() }
 }

@@ -11,15 +11,15 @@ use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Request, Response, Status, Streaming};
 
 use super::answer::ThisNode;
-use super::ask::Plan;
-use super::audited::PendingAuditEntry;
-use super::caller::Admitted;
+use super::audit_log::PendingAuditEntry;
+use super::caller::Principal;
+use super::fanout::Fanout;
 use super::nodes::Nodes;
 use super::role::Need;
-use super::{convert, import, rights};
+use super::{convert, import, permissions};
 
 /// Limit for unread pages. Until the caller reads them, no node is asked for more.
-const PAGES: usize = 2;
+const BUFFERED_PAGES: usize = 2;
 /// A safeguard. The cluster normally gives up earlier, with a reason.
 const JOIN_TIMEOUT: Duration = Duration::from_secs(15);
 /// A host name has at most 253 bytes.
@@ -41,24 +41,26 @@ impl Admin for Service {
     type AskStream = ReceiverStream<Result<AskPart, Status>>;
 
     async fn ask(&self, request: Request<AskRequest>) -> Result<Response<Self::AskStream>, Status> {
-        let (who, request) = (Admitted::of(&request)?, request.into_inner());
+        let (who, request) = (Principal::from_request(&request)?, request.into_inner());
         let question = request.question.as_ref().and_then(|question| question.question.as_ref());
-        let (need, change) = question.map_or((Need::See, None), rights::of);
-        let more = question.filter(|_| change.is_some()).map(rights::more).unwrap_or_default();
+        let (need, change) = question.map_or((Need::See, None), permissions::classify);
+        let more = question.filter(|_| change.is_some()).map(permissions::details).unwrap_or_default();
         let pending_audit_entry = self.pending_audit_entry(&who, change, more, &request.node);
-        let plan = who.may(need).and_then(|()| Plan::of(self.this.clone(), self.nodes.clone(), request));
-        let (parts_tx, parts_rx) = mpsc::channel(PAGES);
+        let plan = who.authorize(need).and_then(|()| Fanout::new(self.this.clone(), self.nodes.clone(), request));
+        let (parts_tx, parts_rx) = mpsc::channel(BUFFERED_PAGES);
         match (plan, pending_audit_entry) {
             // Ends after the summary, or when the caller disconnects.
             (Ok(plan), None) => drop(tokio::spawn(brokerd_base::boxed(plan.run(parts_tx)))),
             (Ok(plan), Some(pending_audit_entry)) => {
-                let (answers_tx, answers) = mpsc::channel(PAGES);
+                let (answers_tx, answers) = mpsc::channel(BUFFERED_PAGES);
                 tokio::spawn(brokerd_base::boxed(plan.run(answers_tx)));
-                tokio::spawn(brokerd_base::boxed(pending_audit_entry.watch(answers, parts_tx)));
+                tokio::spawn(brokerd_base::boxed(pending_audit_entry.forward_answers(answers, parts_tx)));
             }
             (Err(status), pending_audit_entry) => {
                 let refused = Err(status);
-                pending_audit_entry.into_iter().for_each(|pending_audit_entry| pending_audit_entry.end::<()>(&refused));
+                pending_audit_entry
+                    .into_iter()
+                    .for_each(|pending_audit_entry| pending_audit_entry.record_result::<()>(&refused));
                 return refused.map(|()| Response::new(ReceiverStream::new(parts_rx)));
             }
         }
@@ -67,12 +69,12 @@ impl Admin for Service {
 
     async fn join(&self, request: Request<JoinRequest>) -> Result<Response<JoinReply>, Status> {
         let subject = request.get_ref().seed.clone();
-        self.noted(request, ("cluster join", subject), |request| self.join_by(request.seed)).await
+        self.run_audited(request, ("cluster join", subject), |request| self.join_via(request.seed)).await
     }
 
     async fn import(&self, request: Request<Streaming<Piece>>) -> Result<Response<ImportReply>, Status> {
         let change = ("data import", String::new());
-        self.noted(request, change, |pieces| async {
+        self.run_audited(request, change, |pieces| async {
             let Some(to) = self.this.import() else {
                 return Err(Status::failed_precondition("this node has no store"));
             };
@@ -82,7 +84,7 @@ impl Admin for Service {
     }
 
     async fn leave(&self, request: Request<LeaveRequest>) -> Result<Response<LeaveReply>, Status> {
-        self.noted(request, ("cluster leave", String::new()), |_| self.leave_all()).await
+        self.run_audited(request, ("cluster leave", String::new()), |_| self.leave_cluster()).await
     }
 }
 
@@ -90,32 +92,32 @@ impl Service {
     /// Prepares the entry for the audit log, if the request changes anything.
     fn pending_audit_entry(
         &self,
-        who: &Admitted,
-        change: Option<rights::Change>,
-        more: rights::More,
+        who: &Principal,
+        change: Option<permissions::Change>,
+        more: permissions::Details,
         node: &str,
     ) -> Option<PendingAuditEntry> {
         Some(PendingAuditEntry::new(self.this.audit()?.clone(), who, change?, more, node))
     }
 
     /// Executes and records a request that only administrators may make.
-    async fn noted<Q, A, F: Future<Output = Result<A, Status>>>(
+    async fn run_audited<Q, A, F: Future<Output = Result<A, Status>>>(
         &self,
         request: Request<Q>,
-        change: rights::Change,
+        change: permissions::Change,
         change_it: impl FnOnce(Q) -> F,
     ) -> Result<Response<A>, Status> {
-        let who = Admitted::of(&request)?;
-        let pending_audit_entry = self.pending_audit_entry(&who, Some(change), rights::More::default(), "");
-        let done = match who.may(Need::Govern) {
+        let who = Principal::from_request(&request)?;
+        let pending_audit_entry = self.pending_audit_entry(&who, Some(change), permissions::Details::default(), "");
+        let done = match who.authorize(Need::Govern) {
             Ok(()) => change_it(request.into_inner()).await,
             Err(status) => Err(status),
         };
-        pending_audit_entry.into_iter().for_each(|pending_audit_entry| pending_audit_entry.end(&done));
+        pending_audit_entry.into_iter().for_each(|pending_audit_entry| pending_audit_entry.record_result(&done));
         done.map(Response::new)
     }
 
-    async fn join_by(&self, seed: String) -> Result<JoinReply, Status> {
+    async fn join_via(&self, seed: String) -> Result<JoinReply, Status> {
         if seed.is_empty() || seed.len() > MAX_SEED {
             return Err(Status::invalid_argument("a seed must be `HOST:PORT`"));
         }
@@ -132,7 +134,7 @@ impl Service {
         }
     }
 
-    async fn leave_all(&self) -> Result<LeaveReply, Status> {
+    async fn leave_cluster(&self) -> Result<LeaveReply, Status> {
         let Some(nodes) = &self.nodes else {
             return Err(Status::failed_precondition("this node is not in a cluster"));
         };

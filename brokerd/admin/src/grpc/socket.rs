@@ -16,7 +16,7 @@ use super::incoming::Listener;
 
 /// The deadline for the probe of an existing socket. A live broker accepts at once, and a suspended one still has a
 /// backlog.
-const PROBE: Duration = Duration::from_secs(1);
+const PROBE_TIMEOUT: Duration = Duration::from_secs(1);
 
 const ANOTHER: &str = "choose another one, as in --set admin.listen=unix:PATH";
 
@@ -44,32 +44,32 @@ pub(super) struct Bound {
     pub(super) endpoint: Endpoint,
     /// The token that callers must present. `None` on a Unix socket.
     pub(super) token: Option<String>,
-    pub(super) files: Files,
+    pub(super) files: FileGuard,
 }
 
 /// Removes a file on drop, unless another one has replaced it.
 #[derive(Debug)]
-pub(super) struct Files {
+pub(super) struct FileGuard {
     path: PathBuf,
-    identity: Option<(u64, u64)>,
+    inode: Option<(u64, u64)>,
 }
 
-impl Files {
+impl FileGuard {
     fn new(path: PathBuf) -> Self {
-        let identity = identity(&path);
-        Self { path, identity }
+        let identity = inode_of(&path);
+        Self { path, inode: identity }
     }
 }
 
-impl Drop for Files {
+impl Drop for FileGuard {
     fn drop(&mut self) {
-        if self.identity.is_some() && identity(&self.path) == self.identity {
+        if self.inode.is_some() && inode_of(&self.path) == self.inode {
             let _ = fs::remove_file(&self.path);
         }
     }
 }
 
-fn identity(path: &Path) -> Option<(u64, u64)> {
+fn inode_of(path: &Path) -> Option<(u64, u64)> {
     let meta = fs::symlink_metadata(path).ok()?;
     Some((meta.dev(), meta.ino()))
 }
@@ -103,16 +103,16 @@ fn make_parent(path: &Path) -> io::Result<()> {
 }
 
 async fn unix(path: &Path) -> Result<Bound, StartError> {
-    clear(path).await?;
+    remove_stale(path).await?;
     let listener = UnixListener::bind(path).map_err(|error| unix_error(path, error))?;
-    let files = Files::new(path.to_owned());
+    let files = FileGuard::new(path.to_owned());
     // Even earlier connections are checked by their user id.
     fs::set_permissions(path, fs::Permissions::from_mode(0o600)).map_err(|error| unix_error(path, error))?;
     Ok(Bound { listener: Listener::Unix(listener), endpoint: Endpoint::Unix(path.to_owned()), token: None, files })
 }
 
 /// Removes the socket of a process that no longer runs.
-async fn clear(path: &Path) -> Result<(), StartError> {
+async fn remove_stale(path: &Path) -> Result<(), StartError> {
     let meta = match fs::symlink_metadata(path) {
         Ok(meta) => meta,
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
@@ -121,7 +121,7 @@ async fn clear(path: &Path) -> Result<(), StartError> {
     if !meta.file_type().is_socket() {
         return Err(StartError::NotASocket(path.to_owned()));
     }
-    match tokio::time::timeout(PROBE, UnixStream::connect(path)).await {
+    match tokio::time::timeout(PROBE_TIMEOUT, UnixStream::connect(path)).await {
         Ok(Err(error)) if error.kind() == io::ErrorKind::ConnectionRefused => {
             fs::remove_file(path).map_err(|error| unix_error(path, error))
         }
@@ -144,7 +144,7 @@ fn tcp(listen: config::Listen, runtime_dir: &Path, is_encrypted: bool) -> Result
     let token = random_hex().map_err(failed)?;
     let path = endpoint::token_file(runtime_dir, address.port());
     endpoint::write_token(&path, &token).map_err(failed)?;
-    let files = Files::new(path);
+    let files = FileGuard::new(path);
     let endpoint =
         if is_encrypted { Endpoint::Tls(address.ip().to_string(), address.port()) } else { Endpoint::Tcp(address) };
     Ok(Bound { listener: Listener::Tcp(sockets), endpoint, token: Some(token), files })

@@ -97,7 +97,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_percentile_is_the_bound_of_the_bucket_in_which_it_falls() {
+    fn percentile_is_upper_bucket_bound() {
         let mut stats = Stats::default();
         assert_eq!(percentile(&stats, 99), 0, "before the first commit");
         stats.commit_micros[0] = 99;

@@ -13,10 +13,10 @@ use proto::admin::node_question::Question;
 use proto::admin::{ListQuestion, NodeAnswer, PageCursor};
 use store::Store;
 
-use super::answer::{refusal, whole};
-use super::export::{Rest, Tables};
+use super::answer::{refusal, single_page};
+use super::export::{Remainders, Tables};
 use super::import::Import;
-use super::page::{BYTES, Wanted};
+use super::page::{MAX_PAGE_BYTES, PageRequest};
 
 /// Encoded size of a topic, without its text.
 const OVERHEAD: usize = 6;
@@ -27,30 +27,30 @@ pub struct StoredData {
     pub store: Option<Arc<Store>>,
     pub time: NodeClock,
     pub node: String,
-    pub rest: Rest,
+    pub rest: Remainders,
     pub import: Arc<dyn Import>,
 }
 
 impl StoredData {
     pub(super) async fn reply(&self, question: Question, tables: Tables<'_>) -> NodeAnswer {
         match question {
-            Question::Retainer(_) => whole(Answer::Retainer(self.retainer())),
-            Question::Retained(list) => match wanted(&list) {
+            Question::Retainer(_) => single_page(Answer::Retainer(self.retainer())),
+            Question::Retained(list) => match parse_request(&list) {
                 Ok(wanted) => self.topics(&list, &wanted),
                 Err(why) => refusal(why),
             },
-            Question::RetainedMessage(topic) => whole(Answer::RetainedMessage(self.message(&topic))),
+            Question::RetainedMessage(topic) => single_page(Answer::RetainedMessage(self.message(&topic))),
             Question::RetainedLevel(level) => self.retained_level(&level),
             Question::WatchTopics(watch) => self.watch_topics(watch).await,
-            Question::RetainerClean(list) => match wanted(&list) {
+            Question::RetainerClean(list) => match parse_request(&list) {
                 Ok(wanted) => self.clean(list.only, wanted).await,
                 Err(why) => refusal(why),
             },
-            Question::SessionDelete(client_id) => whole(Answer::Ordered(self.delete(&client_id).await)),
-            Question::Subscribe(order) => whole(Answer::Ordered(self.subscribe(order).await)),
+            Question::SessionDelete(client_id) => single_page(Answer::Ordered(self.delete(&client_id).await)),
+            Question::Subscribe(order) => single_page(Answer::Ordered(self.subscribe(order).await)),
             Question::Unsubscribe(order) => {
                 let is_found = self.workers.unsubscribe(&order.client_id, order.topic).await == Some(true);
-                whole(Answer::Ordered(wire::Ordered { is_found, why: String::new() }))
+                single_page(Answer::Ordered(wire::Ordered { is_found, why: String::new() }))
             }
             Question::Export(export) => self.export(export, tables).await,
             _ => refusal("invalid request for stored data"),
@@ -68,7 +68,7 @@ impl StoredData {
         }
     }
 
-    fn topics(&self, list: &ListQuestion, wanted: &Wanted) -> NodeAnswer {
+    fn topics(&self, list: &ListQuestion, wanted: &PageRequest) -> NodeAnswer {
         let now = self.time.now();
         let after = wanted.cursor.after.as_deref();
         let retain::Page { messages, mut next } = match &list.only {
@@ -78,14 +78,14 @@ impl StoredData {
         let (mut bytes, mut rows) = (0, Vec::new());
         for message in messages {
             bytes += message.topic().len() + OVERHEAD;
-            if bytes > BYTES && !rows.is_empty() {
+            if bytes > MAX_PAGE_BYTES && !rows.is_empty() {
                 next = rows.last().cloned();
                 break;
             }
             rows.push(message.topic().to_owned());
         }
         let total = if list.total && list.only.is_none() { self.retained.counts().messages as u64 } else { 0 };
-        let answer = whole(Answer::Topics(wire::Topics { rows }));
+        let answer = single_page(Answer::Topics(wire::Topics { rows }));
         NodeAnswer { next: cursor(next), total, ..answer }
     }
 
@@ -97,16 +97,16 @@ impl StoredData {
         wire::RetainedMessage { is_missing: false, payload, qos, at }
     }
 
-    async fn clean(&self, filter: Option<String>, wanted: Wanted) -> NodeAnswer {
+    async fn clean(&self, filter: Option<String>, wanted: PageRequest) -> NodeAnswer {
         let cleaned = match self.workers.clean_retained(filter, wanted.cursor.after, wanted.rows).await {
             Ok(cleaned) => cleaned,
             Err(error) => {
                 let error = format!("removed messages return when the node restarts: {error}");
-                return whole(Answer::Cleaned(wire::Cleaned { messages: 0, error }));
+                return single_page(Answer::Cleaned(wire::Cleaned { messages: 0, error }));
             }
         };
         let answer = wire::Cleaned { messages: cleaned.messages as u64, error: String::new() };
-        NodeAnswer { next: cursor(cleaned.next), ..whole(Answer::Cleaned(answer)) }
+        NodeAnswer { next: cursor(cleaned.next), ..single_page(Answer::Cleaned(answer)) }
     }
 
     async fn subscribe(&self, order: wire::SubscribeOrder) -> wire::Ordered {
@@ -130,11 +130,11 @@ impl StoredData {
     }
 }
 
-fn wanted(list: &ListQuestion) -> Result<Wanted, &'static str> {
+fn parse_request(list: &ListQuestion) -> Result<PageRequest, &'static str> {
     if list.only.as_deref().is_some_and(|filter| !topic::valid_filter(filter)) {
         return Err("not a valid topic filter");
     }
-    Wanted::of(list).ok_or("invalid cursor for this node")
+    PageRequest::parse(list).ok_or("invalid cursor for this node")
 }
 
 fn cursor(after: Option<String>) -> Vec<u8> {

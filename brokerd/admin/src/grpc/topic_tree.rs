@@ -6,29 +6,29 @@ use proto::admin as wire;
 use proto::admin::NodeAnswer;
 use proto::admin::node_answer::Answer;
 
-use super::answer::{refusal, whole};
+use super::answer::{refusal, single_page};
 use super::stored_data::StoredData;
 
 /// Topics and branches on a page of a level.
-const PAGE: usize = 100;
+const PAGE_SIZE: usize = 100;
 
 impl StoredData {
     pub(super) async fn watch_topics(&self, question: wire::WatchQuestion) -> NodeAnswer {
         if question.is_end {
             self.workers.end_topic_watch(question.watch).await;
-            return whole(Answer::TopicSamples(wire::TopicSamples::default()));
+            return single_page(Answer::TopicSamples(wire::TopicSamples::default()));
         }
         if !mqtt::topic::valid_filter(&question.filter) {
             return refusal("not a valid topic filter");
         }
         match self.workers.watch_topics(question.watch, &question.filter).await {
-            Ok(of_workers) => whole(Answer::TopicSamples(of_workers.into_iter().map(samples).sum())),
+            Ok(of_workers) => single_page(Answer::TopicSamples(of_workers.into_iter().map(samples).sum())),
             Err(error) => refusal(&error.to_string()),
         }
     }
 
     pub(super) fn retained_level(&self, question: &wire::LevelQuestion) -> NodeAnswer {
-        let level = self.retained.level(&question.prefix, &question.from, PAGE, self.time.now());
+        let level = self.retained.level(&question.prefix, &question.from, PAGE_SIZE, self.time.now());
         let messages = level.messages.iter().map(|(message, micros)| wire::LastMessage {
             topic: message.topic().to_owned(),
             payload: message.payload().iter().take(MAX_PAYLOAD).copied().collect(),
@@ -38,7 +38,7 @@ impl StoredData {
             at: micros / 1000,
         });
         let (messages, next) = (messages.collect(), level.next.unwrap_or_default());
-        whole(Answer::RetainedLevel(wire::RetainedLevel { messages, branches: level.branches, next }))
+        single_page(Answer::RetainedLevel(wire::RetainedLevel { messages, branches: level.branches, next }))
     }
 }
 

@@ -8,9 +8,9 @@ use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use super::local::Local;
-use super::page::BYTES;
+use super::page::MAX_PAGE_BYTES;
 
-const FRESH: Duration = Duration::from_secs(30);
+const CACHE_TTL: Duration = Duration::from_secs(30);
 
 /// Encoded size of a filter, without its text.
 const OVERHEAD: usize = 6;
@@ -18,12 +18,12 @@ const OVERHEAD: usize = 6;
 type Sorted = Arc<Vec<Arc<str>>>;
 
 #[derive(Debug, Default)]
-pub(super) struct Topics(Arc<Mutex<Option<Copy>>>);
+pub(super) struct NameCache(Arc<Mutex<Option<Snapshot>>>);
 
 /// The owner, the time of the copy, and the sorted names.
-type Copy = (String, Instant, Sorted);
+type Snapshot = (String, Instant, Sorted);
 
-pub(super) type IsWanted = Arc<dyn Fn(&str) -> bool + Send + Sync>;
+pub(super) type NameFilter = Arc<dyn Fn(&str) -> bool + Send + Sync>;
 
 #[derive(Debug)]
 pub(super) struct TopicPage {
@@ -33,7 +33,7 @@ pub(super) struct TopicPage {
     pub(super) total: usize,
 }
 
-impl Topics {
+impl NameCache {
     /// The filters after `after`. Concurrent listings share the copy, because pages start at a name and not at a
     /// position.
     pub(super) async fn page(&self, local: &Arc<dyn Local>, after: Option<&str>, limit: usize) -> TopicPage {
@@ -51,7 +51,7 @@ impl Topics {
         after: Option<&str>,
         limit: usize,
     ) -> TopicPage {
-        let page = cut(&self.sorted(whose, gathered, after).await, after, limit);
+        let page = paginate(&self.sorted(whose, gathered, after).await, after, limit);
         if page.next.is_none() {
             *self.0.lock() = None;
         }
@@ -63,13 +63,13 @@ impl Topics {
     pub(super) async fn names(
         &self,
         gathered: impl Future<Output = Vec<Arc<str>>>,
-        is_wanted: Option<&IsWanted>,
+        is_wanted: Option<&NameFilter>,
         after: Option<&str>,
         is_with_it: bool,
         limit: usize,
     ) -> (Vec<Arc<str>>, bool) {
         let sorted = self.sorted("", gathered, after).await;
-        let it = sorted.len() - behind(&sorted, after).len();
+        let it = sorted.len() - names_after(&sorted, after).len();
         let has_it = is_with_it && it > 0 && after.is_some_and(|after| *sorted[it - 1] == *after);
         let (from, is_wanted) = (it - usize::from(has_it), is_wanted.cloned());
         let choose = move || {
@@ -85,21 +85,21 @@ impl Topics {
     }
 
     async fn sorted(&self, whose: &str, gathered: impl Future<Output = Vec<Arc<str>>>, after: Option<&str>) -> Sorted {
-        match after.and_then(|_| self.kept(whose)) {
+        match after.and_then(|_| self.cached(whose)) {
             Some(sorted) => sorted,
-            None => self.copy(whose, gathered.await).await,
+            None => self.sort_and_cache(whose, gathered.await).await,
         }
     }
 
-    fn kept(&self, whose: &str) -> Option<Sorted> {
+    fn cached(&self, whose: &str) -> Option<Sorted> {
         let mut kept = self.0.lock();
-        if kept.as_ref().is_some_and(|(_, taken, _)| taken.elapsed() > FRESH) {
+        if kept.as_ref().is_some_and(|(_, taken, _)| taken.elapsed() > CACHE_TTL) {
             *kept = None;
         }
         kept.as_ref().filter(|(of, ..)| of == whose).map(|(.., sorted)| sorted.clone())
     }
 
-    async fn copy(&self, whose: &str, mut names: Vec<Arc<str>>) -> Sorted {
+    async fn sort_and_cache(&self, whose: &str, mut names: Vec<Arc<str>>) -> Sorted {
         let sort = move || {
             names.sort_unstable();
             Arc::new(names)
@@ -109,26 +109,26 @@ impl Topics {
         // The caller may never ask for the next page, so free the copy later.
         let kept = Arc::downgrade(&self.0);
         tokio::spawn(brokerd_base::boxed(async move {
-            tokio::time::sleep(FRESH).await;
+            tokio::time::sleep(CACHE_TTL).await;
             if let Some(kept) = kept.upgrade() {
-                kept.lock().take_if(|(_, taken, _)| taken.elapsed() >= FRESH);
+                kept.lock().take_if(|(_, taken, _)| taken.elapsed() >= CACHE_TTL);
             }
         }));
         sorted
     }
 }
 
-fn behind<'a>(sorted: &'a [Arc<str>], after: Option<&str>) -> &'a [Arc<str>] {
+fn names_after<'a>(sorted: &'a [Arc<str>], after: Option<&str>) -> &'a [Arc<str>] {
     &sorted[after.map_or(0, |after| sorted.partition_point(|name| **name <= *after))..]
 }
 
-fn cut(sorted: &[Arc<str>], after: Option<&str>, limit: usize) -> TopicPage {
-    let rest = behind(sorted, after);
+fn paginate(sorted: &[Arc<str>], after: Option<&str>, limit: usize) -> TopicPage {
+    let rest = names_after(sorted, after);
     let mut bytes = 0;
     let mut rows: Vec<String> = Vec::new();
     for filter in rest.iter().take(limit) {
         bytes += filter.len() + OVERHEAD;
-        if bytes > BYTES && !rows.is_empty() {
+        if bytes > MAX_PAGE_BYTES && !rows.is_empty() {
             break;
         }
         rows.push(filter.to_string());
@@ -143,13 +143,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn pages_join_up_to_all_filters_and_none_is_too_long() {
+    fn bounded_pages_cover_all_filters() {
         let sorted: Vec<Arc<str>> = (0..12).map(|number| format!("{number:02}{}", "x".repeat(60_000)).into()).collect();
         let mut after = None;
         let mut listed: Vec<String> = Vec::new();
         loop {
-            let page = cut(&sorted, after.as_deref(), 500);
-            assert!(page.rows.iter().map(String::len).sum::<usize>() <= BYTES, "a page is too long");
+            let page = paginate(&sorted, after.as_deref(), 500);
+            assert!(page.rows.iter().map(String::len).sum::<usize>() <= MAX_PAGE_BYTES, "a page is too long");
             assert_eq!(page.total, 12);
             listed.extend(page.rows);
             match page.next {
@@ -161,10 +161,10 @@ mod tests {
     }
 
     #[test]
-    fn a_page_goes_on_where_its_filter_was_even_if_that_one_is_gone() {
+    fn paging_resumes_after_removed_filter() {
         let sorted: Vec<Arc<str>> = ["a", "c"].map(Arc::from).into();
-        assert_eq!(cut(&sorted, Some("b"), 9).rows, ["c"]);
-        let past_the_end = cut(&sorted, Some("d"), 9);
+        assert_eq!(paginate(&sorted, Some("b"), 9).rows, ["c"]);
+        let past_the_end = paginate(&sorted, Some("d"), 9);
         assert!(past_the_end.rows.is_empty() && past_the_end.next.is_none());
     }
 }

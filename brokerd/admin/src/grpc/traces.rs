@@ -3,37 +3,37 @@
 use std::time::Duration;
 
 use brokerd_base::telemetry;
-use brokerd_base::trace::{self, Detail, Line, Subject, Trace, Traces, Value, Wanted};
+use brokerd_base::trace::{self, Detail, Line, Subject, Trace, TraceOptions, Traces, Value};
 use proto::admin as wire;
 use proto::admin::node_answer::Answer;
 use proto::admin::trace_order::What;
 use proto::admin::{NodeAnswer, trace_field};
 
-use super::answer::{refusal, whole};
+use super::answer::{refusal, single_page};
 
 const MAX_DURATION: Duration = Duration::from_secs(24 * 3600);
 const MAX_LINES: u64 = 1_000_000;
 /// Names contain a client id of up to 65,535 bytes.
 const MAX_NAME: usize = 66_000;
-const FOR_THE_LOG: &str = "log:";
+const LOG_PREFIX: &str = "log:";
 
 pub(super) fn answer(traces: &Traces, node: &str, order: &wire::TraceOrder) -> NodeAnswer {
     let answered = match order.what() {
-        What::List => Ok(listed(traces)),
-        What::Start => start(traces, order).map(|trace| one(&trace)),
+        What::List => Ok(list_traces(traces)),
+        What::Start => start(traces, order).map(|trace| single_trace(&trace)),
         What::Read => read(traces, node, order),
         What::Stop | What::Forget => {
             let stopped = traces.stop(&order.name, order.what() == What::Forget);
             Ok(wire::Traces { rows: stopped.iter().map(|trace| row(trace)).collect(), ..wire::Traces::default() })
         }
     };
-    answered.map_or_else(|why| refusal(&why), |traces| whole(Answer::Traces(traces)))
+    answered.map_or_else(|why| refusal(&why), |traces| single_page(Answer::Traces(traces)))
 }
 
 /// Changes and lists temporary log levels.
-pub(super) fn log_more(traces: &Traces, order: &wire::LogOrder) -> NodeAnswer {
-    let raised = if order.level.is_empty() { Ok(()) } else { raise(traces, order) };
-    let filter = raised.and_then(|()| telemetry::log_by(""));
+pub(super) fn handle_log_level(traces: &Traces, order: &wire::LogOrder) -> NodeAnswer {
+    let raised = if order.level.is_empty() { Ok(()) } else { raise_level(traces, order) };
+    let filter = raised.and_then(|()| telemetry::set_filter(""));
     let filter = match filter {
         Ok(filter) => filter,
         Err(why) => return refusal(&why),
@@ -46,15 +46,15 @@ pub(super) fn log_more(traces: &Traces, order: &wire::LogOrder) -> NodeAnswer {
     };
     let clients = traces.list();
     let clients = clients.iter().filter(|trace| trace.is_running()).filter_map(|trace| of_client(trace));
-    let rooms = telemetry::raised().into_iter().filter(|one| one.target != trace::LOG); // shown by client
+    let rooms = telemetry::raised().into_iter().filter(|one| one.target != trace::LOG_TARGET); // shown by client
     let rows = rooms.map(of_room).chain(clients).collect();
-    whole(Answer::LogsMore(wire::LogsMore { filter, rows }))
+    single_page(Answer::LogsMore(wire::LogsMore { filter, rows }))
 }
 
-fn raise(traces: &Traces, order: &wire::LogOrder) -> Result<(), String> {
-    let lasts = lasts(order.for_ms);
+fn raise_level(traces: &Traces, order: &wire::LogOrder) -> Result<(), String> {
+    let lasts = clamp_duration(order.for_ms);
     if order.kind.is_empty() {
-        telemetry::raise(&order.room, &order.level, lasts)?;
+        telemetry::raise_level(&order.room, &order.level, lasts)?;
     } else {
         let log = match order.level.as_str() {
             "debug" => Some(Detail::Story),
@@ -65,42 +65,42 @@ fn raise(traces: &Traces, order: &wire::LogOrder) -> Result<(), String> {
             }
         };
         let subject = Subject::parse(&order.kind, &order.value)?;
-        let name = format!("{FOR_THE_LOG}{} {}", subject.kind(), subject.value());
+        let name = format!("{LOG_PREFIX}{} {}", subject.kind(), subject.value());
         traces.stop(&name, true);
         if log.is_none() {
             return Ok(());
         }
-        traces.start(Wanted { name, subject, has_payload: false, lasts, lines: u64::MAX, unread: None, log })?;
-        telemetry::raise(trace::LOG, "info", lasts)?; // overrides `log.filter`
+        traces.start(TraceOptions { name, subject, has_payload: false, lasts, lines: u64::MAX, unread: None, log })?;
+        telemetry::raise_level(trace::LOG_TARGET, "info", lasts)?; // overrides `log.filter`
     }
     tokio::spawn(brokerd_base::boxed(async move {
         tokio::time::sleep(lasts).await;
-        telemetry::settle();
+        telemetry::expire_levels();
     }));
     Ok(())
 }
 
-fn lasts(millis: u64) -> Duration {
+fn clamp_duration(millis: u64) -> Duration {
     Duration::from_millis(millis).clamp(Duration::from_secs(1), MAX_DURATION)
 }
 
-fn listed(traces: &Traces) -> wire::Traces {
+fn list_traces(traces: &Traces) -> wire::Traces {
     let rows = traces.list().iter().filter(|trace| trace.log().is_none()).map(|trace| row(trace)).collect();
     wire::Traces { rows, ..wire::Traces::default() }
 }
 
 fn start(traces: &Traces, order: &wire::TraceOrder) -> Result<std::sync::Arc<Trace>, String> {
-    if order.name.is_empty() || order.name.len() > MAX_NAME || order.name.starts_with(FOR_THE_LOG) {
+    if order.name.is_empty() || order.name.len() > MAX_NAME || order.name.starts_with(LOG_PREFIX) {
         return Err(format!(
-            "the name of a trace must have 1 to {MAX_NAME} bytes, and must not begin with {FOR_THE_LOG}"
+            "the name of a trace must have 1 to {MAX_NAME} bytes, and must not begin with {LOG_PREFIX}"
         ));
     }
     let unread = Some(Duration::from_millis(order.unread_ms)).filter(|time| !time.is_zero());
-    traces.start(Wanted {
+    traces.start(TraceOptions {
         name: order.name.clone(),
         subject: Subject::parse(&order.kind, &order.value)?,
         has_payload: order.payload,
-        lasts: lasts(order.for_ms),
+        lasts: clamp_duration(order.for_ms),
         lines: order.lines.clamp(1, MAX_LINES),
         unread,
         log: None,
@@ -116,10 +116,10 @@ fn read(traces: &Traces, node: &str, order: &wire::TraceOrder) -> Result<wire::T
     let page = trace.read(order.after.get(node).copied().unwrap_or(0));
     let trace::Page { lines, last, lost, has_more, until } = page;
     let lines = lines.into_iter().map(line).collect();
-    Ok(wire::Traces { lines, last, lost, has_more, until, ..one(&trace) })
+    Ok(wire::Traces { lines, last, lost, has_more, until, ..single_trace(&trace) })
 }
 
-fn one(trace: &Trace) -> wire::Traces {
+fn single_trace(trace: &Trace) -> wire::Traces {
     wire::Traces { rows: vec![row(trace)], ..wire::Traces::default() }
 }
 

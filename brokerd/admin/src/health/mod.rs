@@ -49,7 +49,7 @@ pub trait Subject: Send + Sync {
 /// The current answer to readiness checks.
 #[derive(Clone)]
 enum Phase {
-    Not(&'static str),
+    NotReady(&'static str),
     /// The node itself decides whether it is ready.
     Serving(Arc<dyn Subject>),
 }
@@ -58,12 +58,12 @@ type Shared = Arc<RwLock<Phase>>;
 
 /// Sets the status before the node serves. Has no effect without an endpoint. Cheap to clone.
 #[derive(Clone, Default)]
-pub struct Sign(Option<Shared>);
+pub struct Readiness(Option<Shared>);
 
-impl Sign {
+impl Readiness {
     pub fn set_not_ready(&self, why: &'static str) {
         if let Some(phase) = &self.0 {
-            *phase.write() = Phase::Not(why);
+            *phase.write() = Phase::NotReady(why);
         }
     }
 
@@ -87,7 +87,7 @@ impl Health {
     /// If the address is unavailable.
     pub fn bind(listen: Listen) -> io::Result<Self> {
         let (sockets, bound) = Sockets::listen("health.listen", listen)?;
-        let phase = Arc::new(RwLock::new(Phase::Not("starting")));
+        let phase = Arc::new(RwLock::new(Phase::NotReady("starting")));
         let task = tokio::spawn(brokerd_base::boxed(serve::run(sockets, phase.clone())));
         Ok(Self { bound, phase, task })
     }
@@ -113,8 +113,8 @@ impl Health {
     }
 
     #[must_use]
-    pub fn sign(&self) -> Sign {
-        Sign(Some(self.phase.clone()))
+    pub fn sign(&self) -> Readiness {
+        Readiness(Some(self.phase.clone()))
     }
 
     /// From now on, the node itself decides whether it is ready.

@@ -19,7 +19,7 @@ impl Figure {
     }
 }
 
-pub(super) fn page(figures: &[Figure], histograms: &[Histogram], named: &[Named]) -> String {
+pub(super) fn render(figures: &[Figure], histograms: &[Histogram], named: &[Named]) -> String {
     let mut page = String::with_capacity(figures.len() * 192 + histograms.len() * 1_024);
     for figure in figures {
         let (name, kind) = (figure.exposed_name(), if figure.is_counter { "counter" } else { "gauge" });
@@ -60,7 +60,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn counters_end_in_total_and_gauges_do_not() {
+    fn only_counters_end_in_total() {
         let figures = [
             Figure { name: "packets.puback.sent", value: 7, is_counter: true, help: "PUBACK packets to clients" },
             Figure { name: "live_connections.count", value: 3, is_counter: false, help: "Connections of clients" },
@@ -73,11 +73,11 @@ brokerd_packets_puback_sent_total 7
 # TYPE brokerd_live_connections gauge
 brokerd_live_connections 3
 ";
-        assert_eq!(page(&figures, &[], &[]), expected);
+        assert_eq!(render(&figures, &[], &[]), expected);
     }
 
     #[test]
-    fn a_bucket_has_all_that_took_no_longer() {
+    fn buckets_are_cumulative() {
         let (name, help, bounds) = ("store.commit.seconds", "Commits", &[250, 1_000_000][..]);
         let histogram = Histogram { name, help, bounds, counts: vec![2, 3, 1], micros: 61_000_500 };
         let expected = "\
@@ -89,6 +89,6 @@ brokerd_store_commit_seconds_bucket{le=\"+Inf\"} 6
 brokerd_store_commit_seconds_sum 61.0005
 brokerd_store_commit_seconds_count 6
 ";
-        assert_eq!(page(&[], &[histogram], &[]), expected);
+        assert_eq!(render(&[], &[histogram], &[]), expected);
     }
 }

@@ -20,28 +20,28 @@ use tokio::sync::Semaphore;
 use super::{Phase, Shared, prometheus};
 
 /// Limit for connections. Further ones are closed at once.
-const CONNECTIONS: usize = 64;
+const MAX_CONNECTIONS: usize = 64;
 /// Limit for the request line and the headers, in bytes.
-const HEAD: usize = 8 * 1024;
+const MAX_HEAD_SIZE: usize = 8 * 1024;
 const HEAD_TIMEOUT: Duration = Duration::from_secs(5);
 /// A scraper reconnects after this time.
-const LIFE: Duration = Duration::from_secs(60);
+const MAX_LIFETIME: Duration = Duration::from_secs(60);
 /// The pause after a failed accept, most likely for lack of file descriptors.
-const PAUSE: Duration = Duration::from_millis(100);
+const RETRY_DELAY: Duration = Duration::from_millis(100);
 
 pub(super) async fn run(sockets: Sockets, phase: Shared) {
-    let places = Arc::new(Semaphore::new(CONNECTIONS));
+    let places = Arc::new(Semaphore::new(MAX_CONNECTIONS));
     let mut connections = tokio::task::JoinSet::new();
     loop {
         while connections.try_join_next().is_some() {}
         let Ok((stream, _)) = sockets.accept().await else {
-            tokio::time::sleep(PAUSE).await;
+            tokio::time::sleep(RETRY_DELAY).await;
             continue;
         };
         let Ok(place) = places.clone().try_acquire_owned() else { continue };
         let phase = phase.clone();
         connections.spawn(brokerd_base::boxed(async move {
-            let _ = tokio::time::timeout(LIFE, connection(stream, phase)).await;
+            let _ = tokio::time::timeout(MAX_LIFETIME, connection(stream, phase)).await;
             drop(place);
         }));
     }
@@ -53,7 +53,7 @@ async fn connection(stream: TcpStream, phase: Shared) {
         async move { Ok::<_, Infallible>(answer(&request, phase).await) }
     });
     let mut builder = http1::Builder::new();
-    builder.timer(TokioTimer::new()).header_read_timeout(HEAD_TIMEOUT).max_buf_size(HEAD);
+    builder.timer(TokioTimer::new()).header_read_timeout(HEAD_TIMEOUT).max_buf_size(MAX_HEAD_SIZE);
     // A client that disconnects or does not speak HTTP gets no answer.
     let _ = builder.serve_connection(TokioIo::new(stream), service).await;
 }
@@ -66,7 +66,7 @@ async fn answer(request: &Request<Incoming>, phase: Phase) -> Response<Full<Byte
     }
     match (request.uri().path(), phase) {
         ("/livez", _) => text(StatusCode::OK, "alive\n".into()),
-        ("/readyz", Phase::Not(why)) => text(StatusCode::SERVICE_UNAVAILABLE, format!("{why}\n")),
+        ("/readyz", Phase::NotReady(why)) => text(StatusCode::SERVICE_UNAVAILABLE, format!("{why}\n")),
         ("/readyz", Phase::Serving(subject)) => match subject.why_not_ready() {
             None => text(StatusCode::OK, "ready\n".into()),
             Some(why) => text(StatusCode::SERVICE_UNAVAILABLE, format!("{why}\n")),
@@ -74,13 +74,13 @@ async fn answer(request: &Request<Incoming>, phase: Phase) -> Response<Full<Byte
         ("/metrics", Phase::Serving(subject)) => {
             let mut response = text(
                 StatusCode::OK,
-                prometheus::page(&subject.figures().await, &subject.histograms(), &subject.named()),
+                prometheus::render(&subject.figures().await, &subject.histograms(), &subject.named()),
             );
             let format = hyper::header::HeaderValue::from_static("text/plain; version=0.0.4; charset=utf-8");
             response.headers_mut().insert(CONTENT_TYPE, format);
             response
         }
-        ("/metrics", Phase::Not(why)) => text(StatusCode::SERVICE_UNAVAILABLE, format!("{why}\n")),
+        ("/metrics", Phase::NotReady(why)) => text(StatusCode::SERVICE_UNAVAILABLE, format!("{why}\n")),
         _ => text(StatusCode::NOT_FOUND, "/livez, /readyz or /metrics\n".into()),
     }
 }

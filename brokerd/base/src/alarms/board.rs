@@ -3,18 +3,18 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
-use super::{Alarm, Found};
+use super::{Alarm, AlarmCause};
 use crate::time::wall_millis;
 
 /// The log has all past alarms.
-pub const PAST: usize = 256;
+pub const MAX_PAST_ALARMS: usize = 256;
 
 #[derive(Debug, Default)]
-pub struct Board(Mutex<Kept>);
+pub struct Board(Mutex<State>);
 
 #[derive(Debug, Default)]
-struct Kept {
-    found: BTreeMap<(&'static str, &'static str, String), Entry>,
+struct State {
+    problems: BTreeMap<(&'static str, &'static str, String), Entry>,
     /// The oldest first.
     past: VecDeque<Alarm>,
     changes: u64,
@@ -22,7 +22,7 @@ struct Kept {
 
 #[derive(Debug)]
 struct Entry {
-    found: Found,
+    problem: AlarmCause,
     since: Instant,
     since_wall: u64,
     is_active: bool,
@@ -30,22 +30,22 @@ struct Entry {
 
 impl Entry {
     fn alarm(&self, until: Option<u64>) -> Alarm {
-        let Found { name, subject, what, description, severity, next, .. } = self.found.clone();
+        let AlarmCause { name, subject, what, description, severity, next, .. } = self.problem.clone();
         Alarm { name, subject, what, description, severity, next, since: self.since_wall, until }
     }
 }
 
 impl Board {
     /// Reports all current problems of a module. Its earlier problems that are not in `found` are over.
-    pub fn report(&self, room: &'static str, found: Vec<Found>, now: Instant) {
+    pub fn report(&self, room: &'static str, found: Vec<AlarmCause>, now: Instant) {
         let mut kept = self.0.lock();
-        let Kept { found: board, past, changes } = &mut *kept;
+        let State { problems: board, past, changes } = &mut *kept;
         let present: BTreeSet<_> = found.iter().map(|it| (it.name, &*it.subject)).collect();
         board.retain(|(by, name, subject), entry| {
             let stays = *by != room || present.contains(&(*name, &**subject));
             if !stays && entry.is_active {
                 tracing::info!(alarm = name, subject, "the alarm has ended");
-                if past.len() == PAST {
+                if past.len() == MAX_PAST_ALARMS {
                     past.pop_front();
                 }
                 past.push_back(entry.alarm(Some(wall_millis())));
@@ -55,16 +55,16 @@ impl Board {
         });
         for found in found {
             let entry = board.entry((room, found.name, found.subject.clone())).or_insert_with(|| Entry {
-                found: found.clone(),
+                problem: found.clone(),
                 since: now,
                 since_wall: wall_millis(),
                 is_active: false,
             });
-            entry.found = found;
-            let is_active = now.saturating_duration_since(entry.since) >= entry.found.patience;
+            entry.problem = found;
+            let is_active = now.saturating_duration_since(entry.since) >= entry.problem.patience;
             if is_active && !std::mem::replace(&mut entry.is_active, is_active) {
                 *changes += 1;
-                let Found { name, description, next, .. } = &entry.found;
+                let AlarmCause { name, description, next, .. } = &entry.problem;
                 let fields = Some(description.fields_text()).filter(|fields| !fields.is_empty());
                 let remedy = Some(&*description.remedy).filter(|remedy| !remedy.is_empty());
                 tracing::warn!(alarm = name, numbers = fields, remedy, next, "{}", description.statement);
@@ -81,7 +81,7 @@ impl Board {
     /// Ordered by module, name and subject.
     #[must_use]
     pub fn active(&self) -> Vec<Alarm> {
-        self.0.lock().found.values().filter(|entry| entry.is_active).map(|entry| entry.alarm(None)).collect()
+        self.0.lock().problems.values().filter(|entry| entry.is_active).map(|entry| entry.alarm(None)).collect()
     }
 
     /// The oldest first.
@@ -99,8 +99,8 @@ mod tests {
 
     const TIMEOUT: Duration = Duration::from_secs(2);
 
-    fn cut(subject: &str) -> Found {
-        Found::critical("partition", subject, "no link".to_owned(), "brokerctl cluster status").after(TIMEOUT)
+    fn partition(subject: &str) -> AlarmCause {
+        AlarmCause::critical("partition", subject, "no link".to_owned(), "brokerctl cluster status").after(TIMEOUT)
     }
     fn subjects(board: &Board) -> Vec<String> {
         board.active().into_iter().map(|alarm| alarm.subject).collect()
@@ -109,22 +109,22 @@ mod tests {
     #[test]
     fn lasting_problem_raises_alarm() {
         let (board, now) = (Board::default(), Instant::now());
-        board.report("cluster", vec![cut("b")], now);
+        board.report("cluster", vec![partition("b")], now);
         assert!(subjects(&board).is_empty(), "at once");
-        board.report("cluster", vec![cut("b"), cut("c")], now + TIMEOUT);
+        board.report("cluster", vec![partition("b"), partition("c")], now + TIMEOUT);
         assert_eq!(subjects(&board), ["b"], "c is new");
-        board.report("cluster", vec![cut("c")], now + TIMEOUT * 2);
+        board.report("cluster", vec![partition("c")], now + TIMEOUT * 2);
         assert_eq!(subjects(&board), ["c"], "b is over");
         board.report("cluster", vec![], now + TIMEOUT * 3);
-        board.report("cluster", vec![cut("c")], now + TIMEOUT * 4);
+        board.report("cluster", vec![partition("c")], now + TIMEOUT * 4);
         assert!(subjects(&board).is_empty(), "what comes again begins anew");
     }
 
     #[test]
-    fn a_room_says_nothing_of_what_another_found() {
+    fn report_keeps_alarms_of_other_modules() {
         let (board, now) = (Board::default(), Instant::now());
         for at in [now, now + TIMEOUT] {
-            board.report("cluster", vec![cut("b")], at);
+            board.report("cluster", vec![partition("b")], at);
             board.report("store", vec![], at);
         }
         assert_eq!(subjects(&board), ["b"]);
@@ -133,13 +133,13 @@ mod tests {
     #[test]
     fn ended_alarms_are_remembered() {
         let (board, now) = (Board::default(), Instant::now());
-        board.report("cluster", vec![cut("never active")], now);
-        for number in 0..=PAST {
-            board.report("cluster", vec![cut(&number.to_string()).after(Duration::ZERO)], now);
+        board.report("cluster", vec![partition("never active")], now);
+        for number in 0..=MAX_PAST_ALARMS {
+            board.report("cluster", vec![partition(&number.to_string()).after(Duration::ZERO)], now);
         }
         board.report("cluster", vec![], now);
         let past = board.past();
-        assert_eq!((past.len(), past[0].subject.as_str()), (PAST, "1"), "the oldest is forgotten");
+        assert_eq!((past.len(), past[0].subject.as_str()), (MAX_PAST_ALARMS, "1"), "the oldest is forgotten");
         assert!(past.iter().all(|alarm| alarm.until.is_some_and(|until| until >= alarm.since)));
     }
 }

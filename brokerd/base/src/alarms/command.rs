@@ -20,7 +20,7 @@ pub fn quoted(text: &str) -> Option<Cow<'_, str>> {
 
 /// The command with a name, or `otherwise` if the name cannot be typed.
 #[must_use]
-pub fn named(command: &str, name: &str, otherwise: &str) -> String {
+pub fn command_with_name(command: &str, name: &str, otherwise: &str) -> String {
     match quoted(name) {
         // Otherwise the name would be read as a flag.
         Some(word) if name.starts_with('-') => format!("{command} -- {word}"),
@@ -34,8 +34,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn whatever_a_client_calls_itself_is_one_word() {
-        let show = |name: &str| named("show", name, "list");
+    fn any_client_id_is_one_shell_word() {
+        let show = |name: &str| command_with_name("show", name, "list");
         assert_eq!(show("pump-1"), "show pump-1");
         assert_eq!(show("a b; rm -rf ~"), "show 'a b; rm -rf ~'");
         assert_eq!(show("it's $(reboot)"), "show 'it'\\''s $(reboot)'");

@@ -6,13 +6,13 @@ use parking_lot::Mutex;
 use platform::hash::HashMap;
 use tokio::time::Instant;
 
-use super::{Description, Found};
+use super::{AlarmCause, Description};
 
 /// An alarm ends after this time without the problem. Clients that are refused or disconnected wait before they return.
-const CALM: Duration = Duration::from_secs(60);
+const QUIET_PERIOD: Duration = Duration::from_secs(60);
 /// The limit for each kind. All further subjects share one entry.
-const SUBJECTS: usize = 16;
-const OTHERS: &str = " and others";
+const MAX_SUBJECTS: usize = 16;
+const OVERFLOW_SUBJECT: &str = " and others";
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(usize)]
@@ -34,29 +34,29 @@ pub enum Repeated {
 /// For each kind: the name of the alarm, the number of occurrences that raise it, and the longest interval between
 /// them.
 const KINDS: [(&str, u32, Duration); 8] = [
-    ("client_id", 5, CALM),
-    ("login", 5, CALM),
-    ("forbidden", 5, CALM),
-    ("lost_messages", 1, CALM),
-    ("slow_client", 1, CALM),
+    ("client_id", 5, QUIET_PERIOD),
+    ("login", 5, QUIET_PERIOD),
+    ("forbidden", 5, QUIET_PERIOD),
+    ("lost_messages", 1, QUIET_PERIOD),
+    ("slow_client", 1, QUIET_PERIOD),
     ("flood", 3, Duration::from_secs(3)),
-    ("client_certificate", 5, CALM),
-    ("limit", 3, CALM),
+    ("client_certificate", 5, QUIET_PERIOD),
+    ("limit", 3, QUIET_PERIOD),
 ];
 
 /// A flood counts once per second. Descriptions are updated at this interval too.
-const SECOND: Duration = Duration::from_secs(1);
+const UPDATE_INTERVAL: Duration = Duration::from_secs(1);
 
 #[derive(Debug, Default)]
-pub struct Repeats([Mutex<HashMap<String, Seen>>; KINDS.len()]);
+pub struct Repeats([Mutex<HashMap<String, Occurrences>>; KINDS.len()]);
 
 #[derive(Debug)]
-struct Seen {
-    times: u32,
+struct Occurrences {
+    count: u32,
     last: Instant,
     /// The description and the next command.
-    told: (Description, String),
-    told_at: Option<Instant>,
+    report: (Description, String),
+    reported_at: Option<Instant>,
 }
 
 impl Repeats {
@@ -71,45 +71,45 @@ impl Repeats {
     ) {
         let (_, enough, apart) = KINDS[kind as usize];
         let mut all = self.0[kind as usize].lock();
-        let has_place = all.len() < SUBJECTS || all.contains_key(subject);
+        let has_place = all.len() < MAX_SUBJECTS || all.contains_key(subject);
         if !has_place && kind == Repeated::Takeover {
-            forget_least(&mut all);
+            evict_rarest(&mut all);
         }
-        let subject = if has_place || kind == Repeated::Takeover { subject } else { OTHERS };
+        let subject = if has_place || kind == Repeated::Takeover { subject } else { OVERFLOW_SUBJECT };
         let seen = match all.get_mut(subject) {
             Some(seen) => seen,
             None => {
-                let new = Seen { times: 0, last: now, told: Default::default(), told_at: None };
+                let new = Occurrences { count: 0, last: now, report: Default::default(), reported_at: None };
                 all.entry(subject.to_owned()).or_insert(new)
             }
         };
         let since = now.saturating_duration_since(seen.last);
-        if kind == Repeated::Flood && seen.times > 0 && since < SECOND {
+        if kind == Repeated::Flood && seen.count > 0 && since < UPDATE_INTERVAL {
             return;
         }
-        if seen.times < enough && since > apart {
-            seen.times = 0;
+        if seen.count < enough && since > apart {
+            seen.count = 0;
         }
-        seen.times = seen.times.saturating_add(1);
+        seen.count = seen.count.saturating_add(1);
         seen.last = now;
-        let is_fresh = seen.told_at.is_some_and(|told_at| now.saturating_duration_since(told_at) < SECOND);
-        if seen.times >= enough && !is_fresh {
+        let is_fresh = seen.reported_at.is_some_and(|told_at| now.saturating_duration_since(told_at) < UPDATE_INTERVAL);
+        if seen.count >= enough && !is_fresh {
             let (description, next) = told();
-            (seen.told, seen.told_at) = ((description.into(), next), Some(now));
+            (seen.report, seen.reported_at) = ((description.into(), next), Some(now));
         }
     }
 
     /// The problems that are an alarm now. Forgets those that have stopped.
     #[must_use]
-    pub fn found(&self, now: Instant) -> Vec<Found> {
+    pub fn found(&self, now: Instant) -> Vec<AlarmCause> {
         let mut found = Vec::new();
         for ((name, enough, _), all) in KINDS.iter().zip(&self.0) {
             let mut all = all.lock();
-            all.retain(|_, seen| now.saturating_duration_since(seen.last) < CALM);
-            let enough = all.iter().filter(|(_, seen)| seen.times >= *enough);
+            all.retain(|_, seen| now.saturating_duration_since(seen.last) < QUIET_PERIOD);
+            let enough = all.iter().filter(|(_, seen)| seen.count >= *enough);
             found.extend(enough.map(|(subject, seen)| {
-                let (what, next) = seen.told.clone();
-                Found::warning(name, subject.trim_start(), what, next)
+                let (what, next) = seen.report.clone();
+                AlarmCause::warning(name, subject.trim_start(), what, next)
             }));
         }
         found
@@ -118,8 +118,8 @@ impl Repeats {
 
 /// Forgets the client id with the fewest takeovers. When a fleet reconnects, each id is taken over once, which is
 /// harmless. Only repeated takeovers of one id matter, so client ids do not share an entry.
-fn forget_least(all: &mut HashMap<String, Seen>) {
-    let least = all.iter().min_by_key(|(_, seen)| (seen.times, seen.last)).map(|(subject, _)| subject.clone());
+fn evict_rarest(all: &mut HashMap<String, Occurrences>) {
+    let least = all.iter().min_by_key(|(_, seen)| (seen.count, seen.last)).map(|(subject, _)| subject.clone());
     if let Some(subject) = least {
         all.remove(&subject);
     }
@@ -129,7 +129,7 @@ fn forget_least(all: &mut HashMap<String, Seen>) {
 mod tests {
     use super::*;
 
-    fn told() -> (String, String) {
+    fn describe() -> (String, String) {
         ("what".to_owned(), "next".to_owned())
     }
     fn subjects(repeats: &Repeats, now: Instant) -> Vec<String> {
@@ -137,17 +137,17 @@ mod tests {
     }
 
     #[test]
-    fn what_happens_again_and_again_is_found_until_it_has_stopped() {
+    fn repeated_problem_alarms_until_it_stops() {
         let (repeats, mut now) = (Repeats::default(), Instant::now());
         for times in 0..5 {
             assert!(subjects(&repeats, now).is_empty(), "after {times}");
-            now += CALM / 2;
-            repeats.note(Repeated::Takeover, "pump", now, told);
+            now += QUIET_PERIOD / 2;
+            repeats.note(Repeated::Takeover, "pump", now, describe);
         }
-        assert_eq!(subjects(&repeats, now + CALM / 2), ["pump"]);
-        assert!(subjects(&repeats, now + CALM).is_empty(), "it has stopped");
-        repeats.note(Repeated::Takeover, "pump", now + CALM, told);
-        assert!(subjects(&repeats, now + CALM).is_empty(), "it begins anew");
+        assert_eq!(subjects(&repeats, now + QUIET_PERIOD / 2), ["pump"]);
+        assert!(subjects(&repeats, now + QUIET_PERIOD).is_empty(), "it has stopped");
+        repeats.note(Repeated::Takeover, "pump", now + QUIET_PERIOD, describe);
+        assert!(subjects(&repeats, now + QUIET_PERIOD).is_empty(), "it begins anew");
     }
 
     #[test]
@@ -155,50 +155,50 @@ mod tests {
         let (repeats, now) = (Repeats::default(), Instant::now());
         for number in 0..10_000 {
             if number % 10 == 0 {
-                repeats.note(Repeated::Takeover, "twin", now, told);
+                repeats.note(Repeated::Takeover, "twin", now, describe);
             }
-            repeats.note(Repeated::Takeover, &number.to_string(), now, told);
+            repeats.note(Repeated::Takeover, &number.to_string(), now, describe);
         }
         assert_eq!(subjects(&repeats, now), ["twin"]);
-        assert_eq!(repeats.0[Repeated::Takeover as usize].lock().len(), SUBJECTS);
+        assert_eq!(repeats.0[Repeated::Takeover as usize].lock().len(), MAX_SUBJECTS);
     }
 
     #[test]
-    fn however_often_it_happens_words_are_made_once_a_second() {
+    fn description_is_built_once_a_second() {
         let (repeats, now, mut made) = (Repeats::default(), Instant::now(), 0);
         for millis in 0..2_000 {
             repeats.note(Repeated::Forbidden, "pump", now + Duration::from_millis(millis), || {
                 made += 1;
-                told()
+                describe()
             });
         }
         assert_eq!(made, 2);
     }
 
     #[test]
-    fn a_flood_lasts_for_seconds_however_much_comes_in_one() {
+    fn flood_alarm_needs_several_seconds() {
         let (repeats, now) = (Repeats::default(), Instant::now());
         for _ in 0..1_000 {
-            repeats.note(Repeated::Flood, "pump", now, told);
+            repeats.note(Repeated::Flood, "pump", now, describe);
         }
         assert!(subjects(&repeats, now).is_empty());
         for second in 1..3 {
-            repeats.note(Repeated::Flood, "pump", now + SECOND * second, told);
+            repeats.note(Repeated::Flood, "pump", now + UPDATE_INTERVAL * second, describe);
         }
-        assert_eq!(subjects(&repeats, now + SECOND * 2), ["pump"]);
+        assert_eq!(subjects(&repeats, now + UPDATE_INTERVAL * 2), ["pump"]);
         for large in 1..10 {
-            repeats.note(Repeated::Flood, "now and then", now + SECOND * 10 * large, told);
+            repeats.note(Repeated::Flood, "now and then", now + UPDATE_INTERVAL * 10 * large, describe);
         }
-        assert!(!subjects(&repeats, now + SECOND * 60).contains(&"now and then".to_owned()));
+        assert!(!subjects(&repeats, now + UPDATE_INTERVAL * 60).contains(&"now and then".to_owned()));
     }
 
     #[test]
-    fn who_invents_names_fills_no_memory_and_is_found_all_the_same() {
+    fn excess_subjects_share_one_alarm() {
         let (repeats, now) = (Repeats::default(), Instant::now());
         for number in 0..10_000 {
-            repeats.note(Repeated::Login, &number.to_string(), now, told);
+            repeats.note(Repeated::Login, &number.to_string(), now, describe);
         }
         assert_eq!(subjects(&repeats, now), ["and others"]);
-        assert_eq!(repeats.0[Repeated::Login as usize].lock().len(), SUBJECTS + 1);
+        assert_eq!(repeats.0[Repeated::Login as usize].lock().len(), MAX_SUBJECTS + 1);
     }
 }

@@ -10,11 +10,11 @@ use serde::Serialize;
 
 use super::Change;
 
-const SIZE: u64 = 8 << 20;
-const FILES: usize = 10;
+const MAX_FILE_SIZE: u64 = 8 << 20;
+const MAX_FILES: usize = 10;
 /// No line is that long, because text from users is truncated first.
-const CHECK_INTERVAL: u64 = 256 << 10;
-const ENDING: &str = "jsonl";
+const PAGE_BYTES: u64 = 256 << 10;
+const EXTENSION: &str = "jsonl";
 
 /// A change, with a readable time for people who open the file.
 #[derive(Serialize)]
@@ -32,13 +32,13 @@ pub struct Page {
     pub next: Option<String>,
 }
 
-fn numbers(directory: &Path) -> io::Result<Vec<u64>> {
+fn file_numbers(directory: &Path) -> io::Result<Vec<u64>> {
     let entries = match fs::read_dir(directory) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Vec::new()),
         entries => entries?,
     };
     let number = |path: PathBuf| {
-        let is_ours = path.extension().is_some_and(|ending| ending == ENDING);
+        let is_ours = path.extension().is_some_and(|ending| ending == EXTENSION);
         path.file_stem().filter(|_| is_ours)?.to_str()?.parse().ok()
     };
     let mut numbers: Vec<u64> = entries.filter_map(|entry| number(entry.ok()?.path())).collect();
@@ -47,19 +47,19 @@ fn numbers(directory: &Path) -> io::Result<Vec<u64>> {
 }
 
 fn path(directory: &Path, number: u64) -> PathBuf {
-    directory.join(format!("{number:06}.{ENDING}"))
+    directory.join(format!("{number:06}.{EXTENSION}"))
 }
 
 pub(super) struct Writer {
     directory: PathBuf,
     /// The file, its number and its length.
     open: Option<(File, u64, u64)>,
-    size: u64,
+    max_size: u64,
 }
 
 impl Writer {
     pub(super) fn new(directory: &Path) -> Self {
-        Self { directory: directory.to_owned(), open: None, size: SIZE }
+        Self { directory: directory.to_owned(), open: None, max_size: MAX_FILE_SIZE }
     }
 
     /// Writes a change to the disk. After an error, the next write opens the file again.
@@ -67,9 +67,9 @@ impl Writer {
         let mut line = serde_json::to_vec(&Line { time: proto::time::rfc3339(change.at), change })?;
         line.push(b'\n');
         let (mut file, number, length) = match self.open.take() {
-            Some((_, number, length)) if length + line.len() as u64 > self.size => self.begin(number + 1)?,
+            Some((_, number, length)) if length + line.len() as u64 > self.max_size => self.open_file(number + 1)?,
             Some(open) => open,
-            None => self.resume()?,
+            None => self.open_last()?,
         };
         file.write_all(&line)?;
         file.sync_data()?;
@@ -77,10 +77,10 @@ impl Writer {
         Ok(())
     }
 
-    fn resume(&self) -> io::Result<(File, u64, u64)> {
+    fn open_last(&self) -> io::Result<(File, u64, u64)> {
         DirBuilder::new().recursive(true).mode(0o700).create(&self.directory)?;
-        let last = numbers(&self.directory)?.last().copied().unwrap_or(1);
-        let (mut file, number, length) = self.begin(last)?;
+        let last = file_numbers(&self.directory)?.last().copied().unwrap_or(1);
+        let (mut file, number, length) = self.open_file(last)?;
         if length == 0 {
             return Ok((file, number, length));
         }
@@ -88,11 +88,11 @@ impl Writer {
         Ok((file, number, length + 1))
     }
 
-    fn begin(&self, number: u64) -> io::Result<(File, u64, u64)> {
+    fn open_file(&self, number: u64) -> io::Result<(File, u64, u64)> {
         let file = OpenOptions::new().create(true).append(true).mode(0o600).open(path(&self.directory, number))?;
         let length = file.metadata()?.len();
-        let numbers = numbers(&self.directory)?;
-        for old in numbers.iter().rev().skip(FILES) {
+        let numbers = file_numbers(&self.directory)?;
+        for old in numbers.iter().rev().skip(MAX_FILES) {
             fs::remove_file(path(&self.directory, *old))?;
         }
         Ok((file, number, length))
@@ -106,7 +106,7 @@ pub(super) fn read(directory: &Path, after: Option<&str>, rows: usize) -> io::Re
         Some(text) => place(text).ok_or_else(wrong)?,
         None => (0, 0),
     };
-    let numbers = numbers(directory)?;
+    let numbers = file_numbers(directory)?;
     let Some(found) = numbers.iter().copied().find(|one| *one >= number) else { return Ok(Page::default()) };
     if found != number {
         (number, from) = (found, 0); // the oldest file was deleted meanwhile
@@ -114,7 +114,7 @@ pub(super) fn read(directory: &Path, after: Option<&str>, rows: usize) -> io::Re
     let mut file = File::open(path(directory, number))?;
     file.seek(SeekFrom::Start(from))?;
     let mut bytes = Vec::new();
-    file.take(CHECK_INTERVAL).read_to_end(&mut bytes)?;
+    file.take(PAGE_BYTES).read_to_end(&mut bytes)?;
     let (mut page, mut looked) = (Page::default(), 0);
     for line in bytes.split_inclusive(|byte| *byte == b'\n').take_while(|line| line.ends_with(b"\n")) {
         if page.rows.len() == rows {
@@ -123,8 +123,8 @@ pub(super) fn read(directory: &Path, after: Option<&str>, rows: usize) -> io::Re
         looked += line.len() as u64;
         page.rows.extend(serde_json::from_slice::<Change>(line)); // skips incomplete lines
     }
-    if looked == 0 && bytes.len() as u64 == CHECK_INTERVAL {
-        looked = CHECK_INTERVAL; // none of our lines is that long
+    if looked == 0 && bytes.len() as u64 == PAGE_BYTES {
+        looked = PAGE_BYTES; // none of our lines is that long
     }
     let is_last = numbers.last() == Some(&number);
     page.next = match looked {
@@ -144,7 +144,7 @@ mod tests {
         Change { at, who: "ann \u{2028}\n".into(), action: "clients kick".into(), ..Change::default() }
     }
 
-    fn all(directory: &Path, rows: usize) -> Vec<u64> {
+    fn read_all(directory: &Path, rows: usize) -> Vec<u64> {
         let (mut found, mut after) = (Vec::new(), None);
         loop {
             let page = read(directory, after.as_deref(), rows).unwrap();
@@ -157,31 +157,31 @@ mod tests {
     }
 
     #[test]
-    fn ten_files_are_kept_and_read_as_one_in_pages_of_any_size() {
+    fn rotated_files_are_read_as_one_log() {
         let home = tempfile::tempdir().unwrap();
-        let mut writer = Writer { size: 1000, ..Writer::new(home.path()) };
+        let mut writer = Writer { max_size: 1000, ..Writer::new(home.path()) };
         (0..400).for_each(|at| writer.write(&change(at)).unwrap());
-        assert_eq!(numbers(home.path()).unwrap().len(), FILES);
-        let kept = all(home.path(), 1);
+        assert_eq!(file_numbers(home.path()).unwrap().len(), MAX_FILES);
+        let kept = read_all(home.path(), 1);
         assert!(kept.len() > 40 && kept.len() < 100, "{}", kept.len());
         assert_eq!(kept, (400 - kept.len() as u64..400).collect::<Vec<_>>());
-        assert_eq!(all(home.path(), 7), kept);
+        assert_eq!(read_all(home.path(), 7), kept);
     }
 
     #[test]
-    fn a_line_that_was_cut_off_takes_no_other_with_it() {
+    fn truncated_line_spares_other_lines() {
         let home = tempfile::tempdir().unwrap();
         Writer::new(home.path()).write(&change(1)).unwrap();
         let path = path(home.path(), 1);
         let mut file = OpenOptions::new().append(true).open(path).unwrap();
         file.write_all(b"{\"at\":7,\"who\":\"an").unwrap();
-        assert_eq!(all(home.path(), 10), [1]);
+        assert_eq!(read_all(home.path(), 10), [1]);
         Writer::new(home.path()).write(&change(2)).unwrap();
-        assert_eq!(all(home.path(), 10), [1, 2]);
+        assert_eq!(read_all(home.path(), 10), [1, 2]);
     }
 
     #[test]
-    fn a_place_that_is_none_is_refused() {
+    fn invalid_cursor_is_refused() {
         let home = tempfile::tempdir().unwrap();
         for junk in ["", "1", "a:b", "1:-1"] {
             assert!(read(home.path(), Some(junk), 1).is_err(), "{junk}");

@@ -18,13 +18,13 @@ use serde::{Deserialize, Serialize};
 use crate::metrics::{Metric, Metrics};
 
 /// Further changes that wait for the disk are dropped, and counted.
-const QUEUE: usize = 1024;
+const QUEUE_CAPACITY: usize = 1024;
 /// The longest text, in characters. Names can have 64 KiB.
 const MAX_LENGTH: usize = 300;
 /// A page of the log can hold such a line, even with JSON escapes.
-const NAMES: usize = 16 << 10;
+const NAME_BYTES_PER_LINE: usize = 16 << 10;
 /// How long a reader waits for earlier changes to be written.
-const TIMEOUT: Duration = Duration::from_secs(1);
+const FLUSH_TIMEOUT: Duration = Duration::from_secs(1);
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
@@ -68,9 +68,9 @@ const fn is_false(flag: &bool) -> bool {
     !*flag
 }
 
-enum Order {
+enum WriterCommand {
     Write(Box<Change>),
-    Tell(SyncSender<()>),
+    Flush(SyncSender<()>),
 }
 
 /// The audit log of this node. Cheap to clone. No file is opened before the first change.
@@ -81,23 +81,23 @@ struct Shared {
     directory: PathBuf,
     metrics: Metrics,
     lost: Arc<AtomicU64>,
-    orders: OnceLock<SyncSender<Order>>,
+    commands: OnceLock<SyncSender<WriterCommand>>,
 }
 
 impl Audit {
     #[must_use]
     pub fn new(directory: PathBuf, metrics: Metrics) -> Self {
-        Self(Arc::new(Shared { directory, metrics, lost: Arc::default(), orders: OnceLock::new() }))
+        Self(Arc::new(Shared { directory, metrics, lost: Arc::default(), commands: OnceLock::new() }))
     }
 
     pub fn note(&self, mut change: Change) {
         let Change { who, action, subject, detail, names, failure, .. } = &mut change;
-        [who, action, subject, detail, failure].into_iter().chain(names).for_each(cut);
+        [who, action, subject, detail, failure].into_iter().chain(names).for_each(truncate);
         if change.names.len() == 1 && change.names.first() == Some(&change.subject) {
             change.names.clear();
         }
-        let orders = self.0.orders.get_or_init(|| self.begin());
-        if orders.try_send(Order::Write(Box::new(change))).is_err() {
+        let orders = self.0.commands.get_or_init(|| self.spawn_writer());
+        if orders.try_send(WriterCommand::Write(Box::new(change))).is_err() {
             self.0.lost.fetch_add(1, Ordering::Relaxed);
         }
     }
@@ -110,41 +110,41 @@ impl Audit {
 
     /// Like [`Self::page`], but begins with the bulk changes and their names.
     pub fn page_with_names(&self, after: Option<&str>, rows: usize) -> std::io::Result<Page> {
-        const PLACE: &str = "names/";
+        const CURSOR_PREFIX: &str = "names/";
         let place = match after {
             None => None,
-            Some(after) => match after.strip_prefix(PLACE) {
+            Some(after) => match after.strip_prefix(CURSOR_PREFIX) {
                 None => return self.page(Some(after), rows),
                 place => place,
             },
         };
         self.settle();
         let Page { rows, next } = files::read(&self.0.directory.join("names"), place, rows)?;
-        let next = next.map_or_else(|| "0:0".to_owned(), |next| format!("{PLACE}{next}"));
+        let next = next.map_or_else(|| "0:0".to_owned(), |next| format!("{CURSOR_PREFIX}{next}"));
         Ok(Page { rows, next: Some(next) })
     }
 
     /// Waits briefly until earlier changes are written. Blocks on the disk.
     pub fn settle(&self) {
-        let Some(orders) = self.0.orders.get() else { return };
+        let Some(orders) = self.0.commands.get() else { return };
         let (told, written) = sync_channel(1);
-        if orders.try_send(Order::Tell(told)).is_ok() {
-            let _ = written.recv_timeout(TIMEOUT);
+        if orders.try_send(WriterCommand::Flush(told)).is_ok() {
+            let _ = written.recv_timeout(FLUSH_TIMEOUT);
         }
     }
 
-    fn begin(&self) -> SyncSender<Order> {
-        let (orders, waiting) = sync_channel(QUEUE);
+    fn spawn_writer(&self) -> SyncSender<WriterCommand> {
+        let (orders, waiting) = sync_channel(QUEUE_CAPACITY);
         let (directory, metrics, lost) = (self.0.directory.clone(), self.0.metrics.clone(), self.0.lost.clone());
         let writing = std::thread::Builder::new().name("audit".into());
-        if let Err(error) = writing.spawn(move || write(&directory, &waiting, &metrics, &lost)) {
+        if let Err(error) = writing.spawn(move || run_writer(&directory, &waiting, &metrics, &lost)) {
             tracing::error!(%error, "cannot write the audit log");
         }
         orders
     }
 }
 
-fn cut(text: &mut String) {
+fn truncate(text: &mut String) {
     if let Some((end, _)) = text.char_indices().nth(MAX_LENGTH) {
         text.truncate(end);
         text.push_str("..");
@@ -162,7 +162,7 @@ fn write_names(files: &mut files::Writer, mut change: Change) -> std::io::Result
         let mut bytes = 0;
         let has_room = |name: &&String| {
             bytes += name.len();
-            bytes <= NAMES
+            bytes <= NAME_BYTES_PER_LINE
         };
         let later = names.split_off(names.iter().take_while(has_room).count().max(1));
         files.write(&Change { names: std::mem::replace(&mut names, later), ..change.clone() })?;
@@ -170,12 +170,12 @@ fn write_names(files: &mut files::Writer, mut change: Change) -> std::io::Result
     Ok(change)
 }
 
-fn write(directory: &std::path::Path, waiting: &Receiver<Order>, metrics: &Metrics, lost: &AtomicU64) {
+fn run_writer(directory: &std::path::Path, waiting: &Receiver<WriterCommand>, metrics: &Metrics, lost: &AtomicU64) {
     let (mut files, mut names) = (files::Writer::new(directory), files::Writer::new(&directory.join("names")));
     let (counters, mut is_failing) = (metrics.block(), false);
     while let Ok(order) = waiting.recv() {
         match order {
-            Order::Write(change) => {
+            WriterCommand::Write(change) => {
                 let written = write_names(&mut names, *change).and_then(|change| files.write(&change));
                 if let Err(error) = &written {
                     lost.fetch_add(1, Ordering::Relaxed);
@@ -186,7 +186,7 @@ fn write(directory: &std::path::Path, waiting: &Receiver<Order>, metrics: &Metri
                 }
                 is_failing = written.is_err();
             }
-            Order::Tell(who) => drop(who.try_send(())),
+            WriterCommand::Flush(who) => drop(who.try_send(())),
         }
         counters.add(Metric::AuditLost, lost.swap(0, Ordering::Relaxed));
     }
@@ -198,7 +198,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_was_noted_is_read_at_once_and_after_a_restart() {
+    fn change_is_readable_at_once_and_after_restart() {
         let home = tempfile::tempdir().unwrap();
         let directory = home.path().join("audit");
         let change = |number: u64| Change { at: number, who: "ann".into(), ..Change::default() };
@@ -234,7 +234,7 @@ mod tests {
     }
 
     #[test]
-    fn a_disk_that_takes_nothing_holds_nobody_up_and_is_counted() {
+    fn failed_write_is_counted_without_blocking() {
         let home = tempfile::tempdir().unwrap();
         let file = home.path().join("file");
         std::fs::write(&file, "").unwrap();

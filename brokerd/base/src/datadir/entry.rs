@@ -12,7 +12,7 @@ use prost::Message;
 use rustix::fs::{Access, access};
 
 /// No file of the node is larger.
-const MAX_FILE: u64 = 16 << 20;
+const MAX_FILE_SIZE: u64 = 16 << 20;
 /// The size of the shortest `members` file that lists a member.
 const MIN_DISTINCT_SIZE: u64 = 11;
 
@@ -57,13 +57,13 @@ impl Entry {
     }
 
     pub(super) fn name(self, data_dir: &Path) -> String {
-        let fallback = format!("{}.brokerd", self.usual_name());
+        let fallback = format!("{}.brokerd", self.default_name());
         // The data stays there after the operator has removed the other file.
         let is_in_use = data_dir.join(&fallback).symlink_metadata().is_ok();
-        if is_in_use || self.is_taken(data_dir) { fallback } else { self.usual_name().to_owned() }
+        if is_in_use || self.is_taken(data_dir) { fallback } else { self.default_name().to_owned() }
     }
 
-    const fn usual_name(self) -> &'static str {
+    const fn default_name(self) -> &'static str {
         match self {
             Self::Alarms => "alarms",
             Self::Audit => "audit",
@@ -82,7 +82,7 @@ impl Entry {
         let path = self.path(data_dir);
         if self.is_taken(data_dir) {
             tracing::warn!(
-                name = self.usual_name(),
+                name = self.default_name(),
                 instead = %path.display(),
                 "node.data_dir has a file that the node does not recognize: leaving it alone, and using another name"
             );
@@ -93,7 +93,7 @@ impl Entry {
 
     /// Whether an operator's file has the default name, or the name of the temporary file for a write.
     fn is_taken(self, data_dir: &Path) -> bool {
-        let path = data_dir.join(self.usual_name());
+        let path = data_dir.join(self.default_name());
         let temporary = match self {
             Self::View => self.owner(&path.with_extension("spare")),
             Self::Alarms | Self::Calendar | Self::Members => self.owner(&path.with_extension("new")),
@@ -111,7 +111,7 @@ impl Entry {
         if path.symlink_metadata().is_err() {
             return Owner::Nobody;
         }
-        let is_own = self.is_own(path).unwrap_or_else(|error| match error.kind() {
+        let is_own = self.belongs_to_node(path).unwrap_or_else(|error| match error.kind() {
             // A wrong mode or a missing mount must not replace the users or rules with an empty store.
             ErrorKind::PermissionDenied | ErrorKind::NotFound => matches!(self, Self::Identities | Self::Rules),
             _ => true, // its reader reports the error
@@ -120,7 +120,7 @@ impl Entry {
     }
 
     /// Released versions did not mark their files, so the content decides.
-    fn is_own(self, path: &Path) -> io::Result<bool> {
+    fn belongs_to_node(self, path: &Path) -> io::Result<bool> {
         // An empty directory may be a mount point for the node. The user database's directory may also lack its mount.
         let is_usable = self == Self::Identities || access(path, Access::WRITE_OK).is_ok();
         let is_empty_or_has = |is_own: fn(&str) -> bool| {
@@ -128,10 +128,12 @@ impl Entry {
                 .is_some_and(|names| (names.is_empty() && is_usable) || names.iter().any(|name| is_own(name))))
         };
         match self {
-            Self::Alarms => file_is(path, are_alarms),
-            Self::Calendar => file_is(path, |bytes| super::pair(&String::from_utf8_lossy(bytes)).is_some()),
-            Self::Members => file_is(path, are_members),
-            Self::View => file_is(path, is_view),
+            Self::Alarms => content_matches(path, is_alarms_file),
+            Self::Calendar => {
+                content_matches(path, |bytes| super::parse_pair(&String::from_utf8_lossy(bytes)).is_some())
+            }
+            Self::Members => content_matches(path, is_members_file),
+            Self::View => content_matches(path, is_view_file),
             Self::Audit => {
                 is_empty_or_has(|name| name.len() == 12 && name.strip_suffix(".jsonl").is_some_and(is_number))
             }
@@ -175,14 +177,14 @@ fn children(path: &Path) -> io::Result<Option<Vec<String>>> {
 }
 
 /// Opens only a regular file, because a named pipe would block.
-fn file_is(path: &Path, is_own: fn(&[u8]) -> bool) -> io::Result<bool> {
+fn content_matches(path: &Path, is_own: fn(&[u8]) -> bool) -> io::Result<bool> {
     let metadata = fs::metadata(path)?;
     // A few bytes may look right by chance. The node's files of that size are closed to other users.
     if !metadata.is_file() || (metadata.len() < MIN_DISTINCT_SIZE && metadata.mode() & 0o007 != 0) {
         return Ok(false);
     }
     let mut bytes = Vec::new();
-    File::open(path)?.take(MAX_FILE).read_to_end(&mut bytes)?;
+    File::open(path)?.take(MAX_FILE_SIZE).read_to_end(&mut bytes)?;
     Ok(is_own(&bytes))
 }
 
@@ -199,21 +201,21 @@ fn is_replica(name: &str) -> bool {
     name.split_once('-').is_some_and(|(store, replica)| is_id(store) && is_id(replica))
 }
 
-fn are_alarms(bytes: &[u8]) -> bool {
+fn is_alarms_file(bytes: &[u8]) -> bool {
     let alarms = proto::admin::Alarms::decode(bytes).unwrap_or_default();
     alarms.rows.first().is_some_and(|alarm| !alarm.name.is_empty() && alarm.until > 0)
 }
 
 /// The last line may be cut short. A node without peers has an empty file.
-fn are_members(bytes: &[u8]) -> bool {
+fn is_members_file(bytes: &[u8]) -> bool {
     let text = String::from_utf8_lossy(bytes);
-    super::members(text.rsplit_once('\n').map_or(&text, |(whole_lines, _)| whole_lines)).is_some()
+    super::parse_members(text.rsplit_once('\n').map_or(&text, |(whole_lines, _)| whole_lines)).is_some()
 }
 
 /// Either the start or the padding is enough, so that a damaged view still counts.
-fn is_view(bytes: &[u8]) -> bool {
+fn is_view_file(bytes: &[u8]) -> bool {
     let id = bytes.strip_prefix(br#"{"directory":"#).and_then(<[u8]>::first);
-    id.is_some_and(u8::is_ascii_digit) || (bytes.len().is_multiple_of(super::VIEW_ROOM) && bytes.ends_with(b"  "))
+    id.is_some_and(u8::is_ascii_digit) || (bytes.len().is_multiple_of(super::VIEW_SIZE_STEP) && bytes.ends_with(b"  "))
 }
 
 #[cfg(test)]
@@ -236,7 +238,7 @@ mod tests {
     #[test]
     fn operators_file_or_directory_keeps_its_name() {
         for entry in Entry::ALL {
-            let name = entry.usual_name();
+            let name = entry.default_name();
             for file in [name, &format!("{name}/notes"), &format!("{name}/2026-01/notes")] {
                 for content in [&b"\nallow all\n"[..], br#"{"directory":"/srv"}"#, b"ann 127.0.0.1:80\nnotes\n"] {
                     let directory = directory_with(&[(file, content)]);

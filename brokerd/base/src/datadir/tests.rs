@@ -9,7 +9,7 @@ fn parent() -> tempfile::TempDir {
 }
 
 #[test]
-fn a_missing_directory_is_made_for_its_owner_only() {
+fn missing_directory_is_created_private() {
     let parent = parent();
     let path = parent.path().join("state/brokerd/b1");
     let _dir = DataDir::open(&path).unwrap();
@@ -17,7 +17,7 @@ fn a_missing_directory_is_made_for_its_owner_only() {
 }
 
 #[test]
-fn a_store_that_others_may_look_into_is_closed_to_them() {
+fn permissive_store_mode_is_restricted() {
     let parent = parent();
     let store = parent.path().join("store");
     std::fs::create_dir(&store).unwrap();
@@ -45,7 +45,7 @@ fn data_dir_opens_only_once() {
 }
 
 #[test]
-fn a_path_that_cannot_be_a_directory_is_named_with_its_key() {
+fn unusable_path_error_names_the_key() {
     let parent = parent();
     let file = parent.path().join("file");
     std::fs::write(&file, "").unwrap();
@@ -78,7 +78,7 @@ fn the_high_water_survives_and_never_falls() {
 }
 
 #[test]
-fn the_high_water_of_a_clock_that_was_wrong_is_corrected_once() {
+fn high_water_correction_only_lowers() {
     let parent = parent();
     let dir = DataDir::open(parent.path()).unwrap();
     dir.save_high_water(9).unwrap();
@@ -115,7 +115,7 @@ fn seeds_are_remembered_once_each_and_forgotten_on_demand() {
 }
 
 #[test]
-fn the_seeds_are_bounded_and_the_oldest_goes() {
+fn oldest_seed_is_evicted_at_limit() {
     let parent = parent();
     let dir = DataDir::open(parent.path()).unwrap();
     let longest = |n: usize| format!("{n:0>253}:65535");
@@ -158,7 +158,7 @@ fn members_are_remembered_until_a_leave() {
 }
 
 #[test]
-fn what_is_no_seed_is_refused_and_does_not_reach_the_file() {
+fn invalid_seed_is_refused_and_not_saved() {
     let parent = parent();
     let dir = DataDir::open(parent.path()).unwrap();
     for wrong in ["", "a", ":1", "a:", "a:0", "a:65536", "a b:1", "a\n:1", &format!("{}:1", "x".repeat(300))] {
@@ -168,7 +168,7 @@ fn what_is_no_seed_is_refused_and_does_not_reach_the_file() {
 }
 
 #[test]
-fn files_that_make_no_sense_are_set_aside_and_the_node_starts() {
+fn corrupt_files_are_set_aside_at_startup() {
     let parent = parent();
     let too_large = "a:1\n".repeat(100_000);
     for (name, text) in [
@@ -241,7 +241,7 @@ fn saving_the_view_needs_no_new_file_or_block() {
         assert_eq!(data.view().unwrap().as_deref(), Some(text));
         assert_eq!(files(), before);
     }
-    let large = "x".repeat(3 * VIEW_ROOM);
+    let large = "x".repeat(3 * VIEW_SIZE_STEP);
     data.save_view(&large).unwrap();
     assert_eq!(data.view().unwrap(), Some(large));
 }

@@ -44,7 +44,7 @@ impl Clock {
     /// A new stamp, above every stamp issued or received so far.
     pub fn now(&self) -> u64 {
         let time = wall_micros();
-        self.rise(time, time)
+        self.advance(time, time)
     }
 
     /// A new stamp that is also above `floor`. If `floor` is too far ahead, because it was written with a wrong clock,
@@ -52,15 +52,15 @@ impl Clock {
     pub fn above(&self, floor: u64) -> u64 {
         let (time, next) = (wall_micros(), floor.saturating_add(1));
         if next.saturating_sub(time) > micros(self.max_skew) {
-            self.rise(time, time).max(next)
+            self.advance(time, time).max(next)
         } else {
-            self.rise(time, time.max(next))
+            self.advance(time, time.max(next))
         }
     }
 
     /// If the clock was far ahead and has been corrected, peers would reject any stamp above the last one. The clock is
     /// then reset.
-    fn rise(&self, time: u64, to: u64) -> u64 {
+    fn advance(&self, time: u64, to: u64) -> u64 {
         let believed = time.saturating_add(micros(self.max_skew));
         let anew = to.max(time.saturating_add(micros(self.max_skew / 2)));
         let rise = |last: u64| if last > believed { anew } else { to.max(last.saturating_add(1)) };
@@ -88,7 +88,7 @@ impl Clock {
 
     /// Like [`Self::merge`], for a stamp that the peer has just created. So it tells the peer's current time too.
     pub fn hear(&self, stamp: u64) -> Result<(), TooFarAhead> {
-        time::hear(stamp, self.max_skew);
+        time::record_peer_time(stamp, self.max_skew);
         self.merge(stamp)
     }
 
@@ -134,7 +134,7 @@ mod tests {
     }
 
     #[test]
-    fn a_peer_within_the_skew_is_believed_and_one_beyond_is_not() {
+    fn peer_stamp_beyond_max_skew_is_rejected() {
         let clock = Clock::new(0, Duration::from_secs(60));
         let near = wall_micros() + 50_000_000;
         clock.merge(near).unwrap();
@@ -164,7 +164,7 @@ mod tests {
     }
 
     #[test]
-    fn a_clock_that_was_ahead_says_by_how_much_once_it_is_right() {
+    fn corrected_clock_reports_its_excess_once() {
         let hour = 3_600_000_000;
         let clock = Clock::resume(wall_micros() + hour, Duration::from_secs(60));
         let (time, excess) = clock.take_excess().unwrap();

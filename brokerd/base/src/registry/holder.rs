@@ -29,7 +29,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_two_who_are_known_and_differ_are_rivals() {
+    fn only_distinct_named_holders_conflict() {
         let (ann, bob, unknown) = (Holder::of("ann"), Holder::of("bob"), Holder::default());
         assert!(ann.is_rival_of(bob) && bob.is_rival_of(ann));
         assert!(!ann.is_rival_of(ann) && !ann.is_rival_of(unknown) && !unknown.is_rival_of(ann));

@@ -61,17 +61,17 @@ pub struct Owned {
 }
 
 /// The prefix of a key that is not a client id. No client id can begin with it [MQTT-1.5.4-2].
-const EXCLUSIVE: char = '\0';
+const EXCLUSIVE_PREFIX: char = '\0';
 
 #[must_use]
 pub fn exclusive_key(filter: &str) -> Arc<str> {
-    format!("{EXCLUSIVE}{filter}").into()
+    format!("{EXCLUSIVE_PREFIX}{filter}").into()
 }
 
 /// The filter of an [`exclusive_key`]; `None` for a client id.
 #[must_use]
 pub fn exclusive_filter(key: &str) -> Option<&str> {
-    key.strip_prefix(EXCLUSIVE)
+    key.strip_prefix(EXCLUSIVE_PREFIX)
 }
 
 pub type Boxed<'a, T> = Pin<Box<dyn Future<Output = T> + Send + 'a>>;
@@ -80,7 +80,7 @@ pub type Boxed<'a, T> = Pin<Box<dyn Future<Output = T> + Send + 'a>>;
 pub type OwnedPage = (Vec<Owned>, Option<u64>);
 
 /// What the workers need from the registry of the cluster. A single node uses [`StandaloneRegistry`].
-pub trait Elsewhere: Send + Sync {
+pub trait ClusterRegistry: Send + Sync {
     /// Claims an id. Completes within `cluster.claim_timeout` plus a grace period. If the registrar does not answer,
     /// this node grants the claim itself, unless the claim needs the registrar.
     fn claim(&self, claim: Claim) -> Boxed<'_, Result<Grant, Refusal>>;
@@ -281,7 +281,7 @@ pub struct Relayed {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Reception {
+pub enum RelayResult {
     Kept,
     /// The session no longer exists.
     Gone,
@@ -311,7 +311,7 @@ pub struct Loss {
 }
 
 /// What the cluster asks of the sessions on this node. The workers implement it.
-pub trait Owners: Send + Sync {
+pub trait LocalSessions: Send + Sync {
     /// Another node owns the id from the epoch of `loss` on. A session here with a lower epoch is closed (MQTT 5.0:
     /// DISCONNECT 0x8E) and dropped. Its will is sent by the rules of a takeover.
     ///
@@ -353,8 +353,8 @@ pub trait Owners: Send + Sync {
     fn is_awaited(&self, _: &Arc<str>) -> Boxed<'_, bool> {
         Box::pin(std::future::ready(false))
     }
-    fn relayed(&self, _: Relayed) -> Boxed<'_, Reception> {
-        Box::pin(std::future::ready(Reception::NotHere))
+    fn relayed(&self, _: Relayed) -> Boxed<'_, RelayResult> {
+        Box::pin(std::future::ready(RelayResult::NotHere))
     }
     /// Receives messages that were meant for a node that is gone, for sessions here that came from other nodes. Returns
     /// whether the messages are stored.
@@ -421,26 +421,26 @@ mod replication;
 pub use hlc::Clock;
 pub use holder::Holder;
 pub use last_will::{
-    LastWill, WillPage, delayed_id, delaying, is_delayed, is_sent_once, is_will, kept_will_id, will_id,
+    LastWill, WillPage, delayed_id, delayed_origin, is_delayed, is_sent_once, is_will, stored_will_id, will_id,
 };
-pub use presence::{ClientEvent, EventDetails, client_of, event_id, event_order, held_event, order_text};
+pub use presence::{ClientEvent, EventDetails, client_of, event_id, event_order, last_event_key, order_text};
 pub use recent::Recent;
 pub use replication::{Audience, Candidate, Replayed, Service, group_hash, is_from_outbox, outbox_id};
 
 /// The registry of a single node, which grants every claim itself.
 #[derive(Debug)]
-pub struct OnlyHere {
+pub struct StandaloneRegistry {
     clock: Arc<Clock>,
 }
 
-impl OnlyHere {
+impl StandaloneRegistry {
     #[must_use]
     pub const fn new(clock: Arc<Clock>) -> Self {
         Self { clock }
     }
 }
 
-impl Elsewhere for OnlyHere {
+impl ClusterRegistry for StandaloneRegistry {
     fn claim(&self, claim: Claim) -> Boxed<'_, Result<Grant, Refusal>> {
         let epoch = Epoch(self.clock.above(claim.known.0));
         Box::pin(std::future::ready(Ok(Grant { epoch, previous: None })))

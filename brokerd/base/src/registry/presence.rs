@@ -9,12 +9,12 @@ use serde::{Deserialize, Serialize};
 
 use super::{Epoch, Holder};
 
-const TOPIC: &str = "$presence/";
+const TOPIC_PREFIX: &str = "$presence/";
 /// The key prefix of an event that is replicated to another node. No client id contains it [MQTT-1.5.4-2].
-const HELD: &str = "\0\0";
-pub(super) const EVENTS: u16 = MessageId::EVENTS;
+const EVENT_KEY_PREFIX: &str = "\0\0";
+pub(super) const EVENT_WORKER: u16 = MessageId::EVENTS;
 /// The number of the last event of a connection.
-const LAST: u32 = 0xf_ffff;
+const LAST_EVENT: u32 = 0xf_ffff;
 
 /// The payload of an event, in JSON.
 #[derive(Clone, Debug, Default, Deserialize, PartialEq, Eq, Serialize)]
@@ -77,7 +77,7 @@ impl ClientEvent {
     /// The client id is one level of the topic. As in URLs, `%2F` stands for a slash.
     #[must_use]
     pub fn topic(&self) -> String {
-        let mut topic = TOPIC.to_owned();
+        let mut topic = TOPIC_PREFIX.to_owned();
         for letter in self.client.chars() {
             match letter {
                 '/' | '+' | '#' | '%' => drop(write!(topic, "%{:02X}", u32::from(letter))),
@@ -90,22 +90,22 @@ impl ClientEvent {
 
 /// The key of a client's last event, which is replicated like a will.
 #[must_use]
-pub fn held_event(client_id: &str) -> Arc<str> {
-    format!("{HELD}{client_id}").into()
+pub fn last_event_key(client_id: &str) -> Arc<str> {
+    format!("{EVENT_KEY_PREFIX}{client_id}").into()
 }
 
 /// The client id in the key of a will, or of a last event.
 #[must_use]
 pub fn client_of(key: &str) -> &str {
-    key.strip_prefix(HELD).unwrap_or(key)
+    key.strip_prefix(EVENT_KEY_PREFIX).unwrap_or(key)
 }
 
 /// The message id of an event. The last event of a connection has no number. Other events have distinct numbers, which
 /// wrap after a million.
 #[must_use]
 pub fn event_id(client_id: &str, epoch: Epoch, number: Option<u32>) -> MessageId {
-    let number = number.map_or(LAST, |number| number % LAST);
-    let worker = EVENTS + u16::try_from(number >> 12).unwrap_or(0);
+    let number = number.map_or(LAST_EVENT, |number| number % LAST_EVENT);
+    let worker = EVENT_WORKER + u16::try_from(number >> 12).unwrap_or(0);
     let sequence = epoch.0 << 12 | u64::from(number & 0xfff);
     MessageId { origin: Holder::of(client_id).0, worker, sequence }
 }
@@ -120,8 +120,8 @@ pub fn order_text(epoch: Epoch, number: Option<u64>) -> String {
 /// The connection of an event, and whether the event is its last one. `None` for other messages.
 #[must_use]
 pub const fn event_order(id: MessageId) -> Option<(Epoch, bool)> {
-    let is_last = id.worker == EVENTS + 0xff && id.sequence & 0xfff == 0xfff;
-    if id.worker & 0xff00 == EVENTS { Some((Epoch(id.sequence >> 12), is_last)) } else { None }
+    let is_last = id.worker == EVENT_WORKER + 0xff && id.sequence & 0xfff == 0xfff;
+    if id.worker & 0xff00 == EVENT_WORKER { Some((Epoch(id.sequence >> 12), is_last)) } else { None }
 }
 
 #[cfg(test)]
@@ -147,9 +147,9 @@ mod tests {
     }
 
     #[test]
-    fn identity_tells_the_connection_and_the_last_event() {
+    fn event_id_encodes_epoch_and_last_flag() {
         let epoch = Epoch(1_797_935_789_400_000);
-        for number in [0, 1, 4096, LAST - 1, LAST, u32::MAX] {
+        for number in [0, 1, 4096, LAST_EVENT - 1, LAST_EVENT, u32::MAX] {
             assert_eq!(event_order(event_id("a", epoch, Some(number))), Some((epoch, false)), "{number}");
         }
         assert_eq!(event_order(event_id("a", epoch, None)), Some((epoch, true)));

@@ -7,26 +7,26 @@ use platform::hash::HashMap;
 use tokio::time::Instant;
 
 /// The minimum time to keep an entry, unless there are more than [`MAX_ENTRIES`].
-const MEMORY: Duration = Duration::from_secs(600);
-const LIMIT: usize = 65_536;
+const RETENTION: Duration = Duration::from_secs(600);
+const MAX_ENTRIES: usize = 65_536;
 
 pub struct Recent<K, V> {
     young: HashMap<K, V>,
     old: HashMap<K, V>,
-    since: Instant,
+    rotated_at: Instant,
 }
 
 impl<K, V> Default for Recent<K, V> {
     fn default() -> Self {
-        Self { young: HashMap::default(), old: HashMap::default(), since: Instant::now() }
+        Self { young: HashMap::default(), old: HashMap::default(), rotated_at: Instant::now() }
     }
 }
 
 impl<K: Hash + Eq, V> Recent<K, V> {
     pub fn note(&mut self, key: K, value: V) {
-        if self.young.len() >= LIMIT || self.since.elapsed() >= MEMORY {
+        if self.young.len() >= MAX_ENTRIES || self.rotated_at.elapsed() >= RETENTION {
             self.old = std::mem::take(&mut self.young);
-            self.since = Instant::now();
+            self.rotated_at = Instant::now();
         }
         self.young.insert(key, value);
     }

@@ -71,16 +71,16 @@ pub enum Audience {
 }
 
 /// Marks the worker number in the id of a message from its outbox. Such messages have their own sequence.
-const OUTBOX: u16 = 0x8000;
+const OUTBOX_FLAG: u16 = 0x8000;
 
 #[must_use]
 pub const fn outbox_id(origin: u64, worker: u16, sequence: u64) -> MessageId {
-    MessageId { origin, worker: worker | OUTBOX, sequence }
+    MessageId { origin, worker: worker | OUTBOX_FLAG, sequence }
 }
 
 #[must_use]
 pub const fn is_from_outbox(id: MessageId) -> bool {
-    id.worker & OUTBOX != 0 && !is_sent_once(id)
+    id.worker & OUTBOX_FLAG != 0 && !is_sent_once(id)
 }
 
 /// Names a shared group in a receipt.

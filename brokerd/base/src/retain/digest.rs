@@ -128,14 +128,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_nodes_compare_is_the_same_in_every_version() {
+    fn buckets_and_digests_are_stable() {
         // Literals, not computed: different values would change the protocol.
         assert_eq!((bucket(b""), bucket(b"a/b"), bucket(b"plant/7/temp")), (4033, 3192, 1456));
         assert_eq!(digest(b"a/b", Stamp { hlc: 1, node: 2 }), 0x6962_55c0_2b5a_06b4);
     }
 
     #[test]
-    fn sums_do_not_know_the_order_and_a_difference_names_its_bucket() {
+    fn sums_ignore_order_and_locate_differences() {
         let (mut one, mut other) = (Digests::default(), Digests::default());
         for topic in [b"a", b"b", b"c"] {
             one.add(topic, u64::MAX - 3);

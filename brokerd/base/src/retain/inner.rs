@@ -9,15 +9,15 @@ use mqtt::Time;
 use mqtt::message::SharedMessage;
 
 use super::digest::{self, Digests};
-use super::order::{Kept, Probe, Topic};
+use super::order::{HasTopic, RetainedEntry, SearchKey};
 use super::tombstones::Tombstones;
-use super::{CHUNK, Change, Limits, Stamp, What};
+use super::{CHUNK_SIZE, Change, Content, Limits, Stamp};
 
 #[derive(Debug, Default)]
 pub(super) struct Inner {
     /// Behind the same lock, because a reload changes them.
     pub(super) limits: Limits,
-    pub(super) topics: BTreeSet<Kept>,
+    pub(super) topics: BTreeSet<RetainedEntry>,
     pub(super) tombstones: Tombstones,
     /// The messages that expire, by time. The serial number distinguishes those of the same moment.
     pub(super) deadlines: BTreeMap<(Time, u64), SharedMessage>,
@@ -29,36 +29,44 @@ pub(super) struct Inner {
 }
 
 impl Inner {
-    pub(super) fn kept(&self, topic: &str) -> Option<&Kept> {
-        self.topics.get(&Probe(topic.as_bytes()) as &dyn Topic)
+    pub(super) fn entry(&self, topic: &str) -> Option<&RetainedEntry> {
+        self.topics.get(&SearchKey(topic.as_bytes()) as &dyn HasTopic)
     }
 
     pub(super) fn stamp(&self, topic: &str) -> Option<Stamp> {
-        self.kept(topic).map(|kept| kept.stamp).or_else(|| self.tombstones.stamp(topic))
+        self.entry(topic).map(|kept| kept.stamp).or_else(|| self.tombstones.stamp(topic))
     }
 
-    pub(super) fn behind(&self, after: Option<&str>) -> btree_set::Range<'_, Kept> {
-        match &after.map(|topic| Probe(topic.as_bytes())) {
-            Some(probe) => self.topics.range::<dyn Topic, _>((Bound::Excluded(probe as &dyn Topic), Bound::Unbounded)),
-            None => self.topics.range::<dyn Topic, _>((Bound::Unbounded, Bound::Unbounded)),
+    pub(super) fn iter_after(&self, after: Option<&str>) -> btree_set::Range<'_, RetainedEntry> {
+        match &after.map(|topic| SearchKey(topic.as_bytes())) {
+            Some(probe) => {
+                self.topics.range::<dyn HasTopic, _>((Bound::Excluded(probe as &dyn HasTopic), Bound::Unbounded))
+            }
+            None => self.topics.range::<dyn HasTopic, _>((Bound::Unbounded, Bound::Unbounded)),
         }
     }
 
     /// Sets the content of a topic. A deletion gets no tombstone if the tombstone limit is reached. Returns the new
     /// content and the old message.
-    pub(super) fn write(&mut self, topic: &str, stamp: Stamp, what: What, learned: u64) -> (What, Option<Kept>) {
+    pub(super) fn write(
+        &mut self,
+        topic: &str,
+        stamp: Stamp,
+        what: Content,
+        learned: u64,
+    ) -> (Content, Option<RetainedEntry>) {
         let replaced = self.remove(topic);
         self.serial += 1;
         let what = match what {
-            What::Message(message) => {
+            Content::Message(message) => {
                 self.tombstones.remove(topic);
                 self.put(message.clone(), stamp);
-                What::Message(message)
+                Content::Message(message)
             }
-            What::Deleted if self.tombstones.add(topic.into(), stamp, self.serial, learned) => What::Deleted,
-            What::Deleted | What::Forgotten => {
+            Content::Deleted if self.tombstones.add(topic.into(), stamp, self.serial, learned) => Content::Deleted,
+            Content::Deleted | Content::Forgotten => {
                 self.tombstones.remove(topic);
-                What::Forgotten
+                Content::Forgotten
             }
         };
         (what, replaced)
@@ -74,11 +82,11 @@ impl Inner {
             digest = digest::digest(message.topic_bytes(), stamp);
             digests.add(message.topic_bytes(), digest);
         }
-        self.topics.insert(Kept { message, serial: self.serial, stamp, digest });
+        self.topics.insert(RetainedEntry { message, serial: self.serial, stamp, digest });
     }
 
-    pub(super) fn remove(&mut self, topic: &str) -> Option<Kept> {
-        let kept = self.topics.take(&Probe(topic.as_bytes()) as &dyn Topic)?;
+    pub(super) fn remove(&mut self, topic: &str) -> Option<RetainedEntry> {
+        let kept = self.topics.take(&SearchKey(topic.as_bytes()) as &dyn HasTopic)?;
         self.bytes -= kept.message.heap_size();
         if let Some(at) = kept.message.expires_at {
             self.deadlines.remove(&(at, kept.serial));
@@ -90,8 +98,13 @@ impl Inner {
     }
 
     /// Makes a message expire `millis` earlier, if it still has this serial. This does not count as a change.
-    pub(super) fn age(&mut self, message: &SharedMessage, serial: u64, millis: u64) -> Option<(Stamp, SharedMessage)> {
-        self.kept(message.topic()).filter(|kept| kept.serial == serial)?;
+    pub(super) fn shorten_expiry(
+        &mut self,
+        message: &SharedMessage,
+        serial: u64,
+        millis: u64,
+    ) -> Option<(Stamp, SharedMessage)> {
+        self.entry(message.topic()).filter(|kept| kept.serial == serial)?;
         let kept = self.remove(message.topic())?;
         let mut older = (*kept.message).clone();
         older.expires_at = older.expires_at.map(|at| at.before_millis(millis));
@@ -103,9 +116,9 @@ impl Inner {
     }
 
     /// Treats expired messages as deleted. Otherwise an older message of another node could take their place.
-    pub(super) fn expire(&mut self, now: Time, clock: u64, deletion: &What) -> Vec<Change> {
+    pub(super) fn expire(&mut self, now: Time, clock: u64, deletion: &Content) -> Vec<Change> {
         let mut gone = Vec::new();
-        while gone.len() < CHUNK
+        while gone.len() < CHUNK_SIZE
             && let Some((&(at, _), message)) = self.deadlines.first_key_value()
             && at <= now
         {

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use mqtt::Time;
 use mqtt::message::SharedMessage;
 
-use super::{Probe, Retained, Topic};
+use super::{HasTopic, Retained, SearchKey};
 
 /// Limit for the topics of a page, in bytes.
 const MAX_BYTES: usize = 128 << 10;
@@ -27,8 +27,8 @@ impl Retained {
     pub fn level(&self, prefix: &str, from: &str, limit: usize, now: Time) -> Level {
         let (mut level, inner) = (Level::default(), self.inner.read());
         let starting_at = |topic: &str| {
-            let from = Bound::Included(&Probe(topic.as_bytes()) as &dyn Topic);
-            inner.topics.range::<dyn Topic, _>((from, Bound::Unbounded))
+            let from = Bound::Included(&SearchKey(topic.as_bytes()) as &dyn HasTopic);
+            inner.topics.range::<dyn HasTopic, _>((from, Bound::Unbounded))
         };
         let (mut range, mut steps, mut bytes) =
             (starting_at(if from.starts_with(prefix) { from } else { prefix }), 0, 0);

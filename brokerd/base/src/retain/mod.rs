@@ -22,20 +22,20 @@ use inner::Inner;
 pub use level::Level;
 use mqtt::Time;
 use mqtt::message::SharedMessage;
-use order::{Kept, Probe, Topic};
+use order::{HasTopic, RetainedEntry, SearchKey};
 use parking_lot::RwLock;
 pub use replica::{Head, List};
 use seek::{Seeker, Verdict};
 use tombstones::Tombstones;
 
 /// The number of topics after which a page ends, so that a search with few results does not hold the lock for longer.
-const STEPS: usize = 2048;
+const MAX_SCAN: usize = 2048;
 /// The number of expired messages to remove while the lock is held.
-const CHUNK: usize = 256;
+const CHUNK_SIZE: usize = 256;
 
 /// Replacements of smaller messages may exceed [`Limits::max_bytes`] by the limit divided by this. Otherwise a few
 /// missing bytes would prevent updates of known topics.
-const FOR_GROWTH: usize = 8;
+const HEADROOM_DIVISOR: usize = 8;
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Limits {
@@ -45,8 +45,8 @@ pub struct Limits {
 }
 
 impl Limits {
-    const fn with_growth(self) -> usize {
-        self.max_bytes.saturating_add(self.max_bytes / FOR_GROWTH)
+    const fn with_headroom(self) -> usize {
+        self.max_bytes.saturating_add(self.max_bytes / HEADROOM_DIVISOR)
     }
 }
 
@@ -62,11 +62,11 @@ pub struct Stamp {
 pub struct Change {
     pub topic: Arc<str>,
     pub stamp: Stamp,
-    pub what: What,
+    pub what: Content,
 }
 
 #[derive(Clone, Debug)]
-pub enum What {
+pub enum Content {
     Message(SharedMessage),
     /// No message, but a tombstone. It wins over a message with the same stamp, because that message has expired.
     Deleted,
@@ -75,7 +75,7 @@ pub enum What {
 }
 
 /// Stores changes that do not come from a session of this node.
-pub trait Keeper: Send + Sync {
+pub trait RetainedWriter: Send + Sync {
     /// Reports through `done` whether the changes are stored. Never blocks.
     fn keep(&self, changes: Vec<Change>, done: Box<dyn FnOnce(bool) + Send>);
     fn is_full(&self) -> bool {
@@ -108,7 +108,7 @@ pub struct Page {
 #[derive(Debug)]
 pub struct Retained {
     /// `None` unless nodes compare their sets.
-    life: Option<Duration>,
+    tombstone_ttl: Option<Duration>,
     inner: RwLock<Inner>,
     refused: AtomicU64,
 }
@@ -117,7 +117,11 @@ impl Retained {
     /// The empty set of a single node, which remembers no deletions.
     #[must_use]
     pub fn new(limits: Limits) -> Self {
-        Self { life: None, inner: RwLock::new(Inner { limits, ..Inner::default() }), refused: AtomicU64::new(0) }
+        Self {
+            tombstone_ttl: None,
+            inner: RwLock::new(Inner { limits, ..Inner::default() }),
+            refused: AtomicU64::new(0),
+        }
     }
 
     /// The empty set of a node in a cluster, which remembers deletions for `life`.
@@ -125,7 +129,7 @@ impl Retained {
     pub fn replicated(limits: Limits, life: Duration) -> Self {
         let tombstones = Tombstones::new(limits.max_messages, limits.max_bytes);
         let inner = Inner { limits, tombstones, digests: Some(Digests::default()), ..Inner::default() };
-        Self { life: Some(life), inner: RwLock::new(inner), ..Self::new(limits) }
+        Self { tombstone_ttl: Some(life), inner: RwLock::new(inner), ..Self::new(limits) }
     }
 
     /// Retains a message on a node that is alone: see [`Retained::set_at`].
@@ -142,17 +146,17 @@ impl Retained {
     ///
     /// # Errors
     /// The limits do not allow a new topic, or a larger message for a known one.
-    pub fn set_at(&self, message: SharedMessage, clock: impl FnOnce(u64) -> u64) -> Result<(Stamp, What), Full> {
+    pub fn set_at(&self, message: SharedMessage, clock: impl FnOnce(u64) -> u64) -> Result<(Stamp, Content), Full> {
         let mut inner = self.inner.write();
         let is_deletion = message.payload().is_empty();
         let known = inner.stamp(message.topic());
-        if !is_deletion && !Self::has_room(&inner, &message, inner.limits.max_bytes) {
+        if !is_deletion && !Self::has_capacity(&inner, &message, inner.limits.max_bytes) {
             drop(inner);
             return Err(self.refuse());
         }
         let hlc = clock(known.unwrap_or_default().hlc);
         let stamp = Stamp { hlc, node: message.id.origin };
-        let what = if is_deletion { self.deletion() } else { What::Message(message.clone()) };
+        let what = if is_deletion { self.deletion() } else { Content::Message(message.clone()) };
         let (what, replaced) = inner.write(message.topic(), stamp, what, hlc);
         // Freed after the lock is released.
         drop(inner);
@@ -160,8 +164,8 @@ impl Retained {
         Ok((stamp, what))
     }
 
-    const fn deletion(&self) -> What {
-        if self.life.is_some() { What::Deleted } else { What::Forgotten }
+    const fn deletion(&self) -> Content {
+        if self.tombstone_ttl.is_some() { Content::Deleted } else { Content::Forgotten }
     }
 
     fn refuse(&self) -> Full {
@@ -170,10 +174,10 @@ impl Retained {
     }
 
     /// `for_new` is the limit in bytes for a new topic.
-    fn has_room(inner: &Inner, message: &SharedMessage, for_new: usize) -> bool {
+    fn has_capacity(inner: &Inner, message: &SharedMessage, for_new: usize) -> bool {
         let size = message.heap_size();
-        match inner.kept(message.topic()).map(|kept| kept.message.heap_size()) {
-            Some(known) => size <= known || inner.bytes - known + size <= inner.limits.with_growth(),
+        match inner.entry(message.topic()).map(|kept| kept.message.heap_size()) {
+            Some(known) => size <= known || inner.bytes - known + size <= inner.limits.with_headroom(),
             None => inner.topics.len() < inner.limits.max_messages && inner.bytes + size <= for_new,
         }
     }
@@ -181,7 +185,7 @@ impl Retained {
     #[must_use]
     pub fn get(&self, topic: &str, now: Time) -> Option<SharedMessage> {
         let inner = self.inner.read();
-        let kept = inner.topics.get(&Probe(topic.as_bytes()) as &dyn Topic)?;
+        let kept = inner.topics.get(&SearchKey(topic.as_bytes()) as &dyn HasTopic)?;
         kept.is_live(now).then(|| Arc::clone(&kept.message))
     }
 
@@ -192,20 +196,20 @@ impl Retained {
         let mut seeker = Seeker::new(filter);
         let mut messages = Vec::new();
         let inner = self.inner.read();
-        let mut range = inner.behind(after);
+        let mut range = inner.iter_after(after);
         let mut steps = 0;
         while let Some(kept) = range.next() {
             steps += 1;
-            match seeker.judge(kept.topic()) {
+            match seeker.check(kept.topic()) {
                 Verdict::Matches if kept.is_live(now) => messages.push(Arc::clone(&kept.message)),
                 Verdict::Matches => {}
                 Verdict::Seek(target) => {
-                    let from = Bound::Included(&Probe(target) as &dyn Topic);
-                    range = inner.topics.range::<dyn Topic, _>((from, Bound::Unbounded));
+                    let from = Bound::Included(&SearchKey(target) as &dyn HasTopic);
+                    range = inner.topics.range::<dyn HasTopic, _>((from, Bound::Unbounded));
                 }
                 Verdict::NoMore => break,
             }
-            if messages.len() >= limit.max(1) || steps >= STEPS {
+            if messages.len() >= limit.max(1) || steps >= MAX_SCAN {
                 return Page { messages, next: Some(kept.message.topic().to_owned()) };
             }
         }
@@ -216,11 +220,11 @@ impl Retained {
     #[must_use]
     pub fn all(&self, after: Option<&str>, limit: usize, now: Time) -> Page {
         let inner = self.inner.read();
-        let range = inner.topics.range::<dyn Topic, _>(match &after.map(|topic| Probe(topic.as_bytes())) {
-            Some(probe) => (Bound::Excluded(probe as &dyn Topic), Bound::Unbounded),
+        let range = inner.topics.range::<dyn HasTopic, _>(match &after.map(|topic| SearchKey(topic.as_bytes())) {
+            Some(probe) => (Bound::Excluded(probe as &dyn HasTopic), Bound::Unbounded),
             None => (Bound::Unbounded, Bound::Unbounded),
         });
-        let looked_at: Vec<&Kept> = range.take(limit.max(1)).collect();
+        let looked_at: Vec<&RetainedEntry> = range.take(limit.max(1)).collect();
         let live = looked_at.iter().filter(|kept| kept.is_live(now));
         let messages = live.map(|kept| Arc::clone(&kept.message)).collect();
         let last = if looked_at.len() < limit.max(1) { None } else { looked_at.last() };
@@ -236,7 +240,7 @@ impl Retained {
     pub fn set_limits(&self, limits: Limits) {
         let mut inner = self.inner.write();
         inner.limits = limits;
-        if self.life.is_some() {
+        if self.tombstone_ttl.is_some() {
             inner.tombstones.set_limits(limits.max_messages, limits.max_bytes);
         }
     }
@@ -252,7 +256,7 @@ impl Retained {
             if count > 0 {
                 tell(gone);
             }
-            if count < CHUNK {
+            if count < CHUNK_SIZE {
                 return removed;
             }
         }

@@ -11,7 +11,7 @@ use super::Stamp;
 
 /// A retained message, ordered by its topic. The text of the topic exists only in the message.
 #[derive(Debug)]
-pub(super) struct Kept {
+pub(super) struct RetainedEntry {
     pub(super) message: SharedMessage,
     pub(super) serial: u64,
     pub(super) stamp: Stamp,
@@ -19,79 +19,79 @@ pub(super) struct Kept {
     pub(super) digest: u64,
 }
 
-impl Kept {
+impl RetainedEntry {
     pub(super) fn is_live(&self, now: Time) -> bool {
         self.message.expires_at.is_none_or(|at| at > now)
     }
 }
 
-pub(super) struct Probe<'a>(pub(super) &'a [u8]);
+pub(super) struct SearchKey<'a>(pub(super) &'a [u8]);
 
 /// Allows a search for `RetainedEntry` by topic, without creating a message.
-pub(super) trait Topic {
+pub(super) trait HasTopic {
     fn topic(&self) -> &[u8];
 }
 
-impl Topic for Kept {
+impl HasTopic for RetainedEntry {
     fn topic(&self) -> &[u8] {
         self.message.topic_bytes()
     }
 }
 
-impl Topic for Probe<'_> {
+impl HasTopic for SearchKey<'_> {
     fn topic(&self) -> &[u8] {
         self.0
     }
 }
 
-impl<'a> Borrow<dyn Topic + 'a> for Kept {
-    fn borrow(&self) -> &(dyn Topic + 'a) {
+impl<'a> Borrow<dyn HasTopic + 'a> for RetainedEntry {
+    fn borrow(&self) -> &(dyn HasTopic + 'a) {
         self
     }
 }
 
-impl Ord for dyn Topic + '_ {
+impl Ord for dyn HasTopic + '_ {
     fn cmp(&self, other: &Self) -> Ordering {
-        by_level(self.topic(), other.topic())
+        cmp_by_level(self.topic(), other.topic())
     }
 }
 
-impl PartialOrd for dyn Topic + '_ {
+impl PartialOrd for dyn HasTopic + '_ {
     fn partial_cmp(&self, other: &Self) -> Option<Ordering> {
         Some(self.cmp(other))
     }
 }
 
-impl PartialEq for dyn Topic + '_ {
+impl PartialEq for dyn HasTopic + '_ {
     fn eq(&self, other: &Self) -> bool {
         self.topic() == other.topic()
     }
 }
 
-impl Eq for dyn Topic + '_ {}
+impl Eq for dyn HasTopic + '_ {}
 
-impl Ord for Kept {
+impl Ord for RetainedEntry {
     fn cmp(&self, other: &Self) -> Ordering {
-        by_level(self.topic(), other.topic())
+        cmp_by_level(self.topic(), other.topic())
     }
 }
 
-impl PartialOrd for Kept {
+impl PartialOrd for RetainedEntry {
     fn partial_cmp(&self, other: &Self) -> Option<Ordering> {
         Some(self.cmp(other))
     }
 }
 
-impl PartialEq for Kept {
+impl PartialEq for RetainedEntry {
     fn eq(&self, other: &Self) -> bool {
         self.topic() == other.topic()
     }
 }
 
-impl Eq for Kept {}
+impl Eq for RetainedEntry {}
 
 /// Byte order, with `/` before all other bytes, even NUL.
-pub(super) fn by_level(left: &[u8], right: &[u8]) -> Ordering {
+pub(super) fn cmp_by_level(left: &[u8], right: &[u8]) -> Ordering {
     let rank = |byte: &u8| if *byte == b'/' { None } else { Some(*byte) };
     match left.iter().zip(right).find(|(left, right)| left != right) {
         Some((left, right)) => rank(left).cmp(&rank(right)),

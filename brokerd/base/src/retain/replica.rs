@@ -8,8 +8,8 @@ use mqtt::message::SharedMessage;
 use platform::hash::HashMap;
 
 use super::digest::{Buckets, Digests};
-use super::order::{Kept, Topic, by_level};
-use super::{CHUNK, Change, Full, Limits, Retained, STEPS, Stamp, What};
+use super::order::{HasTopic, RetainedEntry, cmp_by_level};
+use super::{CHUNK_SIZE, Change, Content, Full, Limits, MAX_SCAN, Retained, Stamp};
 
 /// A topic and its last write, without the message.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -34,30 +34,32 @@ impl Retained {
     ///
     /// # Errors
     /// The write is later, but the limits do not allow a new topic, or a larger message for a known one.
-    pub fn merge(&self, change: &Change, clock: u64) -> Result<Option<What>, Full> {
+    pub fn merge(&self, change: &Change, clock: u64) -> Result<Option<Content>, Full> {
         self.merge_within(|limits| limits.max_bytes, change, clock)
     }
 
     /// Like [`Self::merge`], for stored messages. Everything that fitted before fits again.
-    pub fn restore(&self, change: &Change, clock: u64) -> Result<Option<What>, Full> {
-        self.merge_within(Limits::with_growth, change, clock)
+    pub fn restore(&self, change: &Change, clock: u64) -> Result<Option<Content>, Full> {
+        self.merge_within(Limits::with_headroom, change, clock)
     }
 
-    fn merge_within(&self, for_new: fn(Limits) -> usize, change: &Change, clock: u64) -> Result<Option<What>, Full> {
+    fn merge_within(&self, for_new: fn(Limits) -> usize, change: &Change, clock: u64) -> Result<Option<Content>, Full> {
         let Change { topic, stamp, what } = change;
         let mut inner = self.inner.write();
-        let is_deletion = !matches!(what, What::Message(_));
-        let kept = inner.kept(topic).map(|kept| (kept.stamp, false));
+        let is_deletion = !matches!(what, Content::Message(_));
+        let kept = inner.entry(topic).map(|kept| (kept.stamp, false));
         let known = kept.or_else(|| inner.tombstones.stamp(topic).map(|stamp| (stamp, true)));
         if known.is_some_and(|known| known >= (*stamp, is_deletion)) {
             return Ok(None);
         }
         match what {
-            What::Message(message) if !Self::has_room(&inner, message, for_new(inner.limits)) => {
+            Content::Message(message) if !Self::has_capacity(&inner, message, for_new(inner.limits)) => {
                 drop(inner);
                 return Err(self.refuse());
             }
-            What::Deleted | What::Forgotten if known.is_none() && !self.is_young(*stamp, clock) => return Ok(None),
+            Content::Deleted | Content::Forgotten if known.is_none() && !self.is_within_ttl(*stamp, clock) => {
+                return Ok(None);
+            }
             _ => {}
         }
         let what = if is_deletion { self.deletion() } else { what.clone() };
@@ -67,8 +69,8 @@ impl Retained {
         Ok(Some(what))
     }
 
-    fn is_young(&self, stamp: Stamp, clock: u64) -> bool {
-        let life = self.life.map_or(0, |life| u64::try_from(life.as_micros()).unwrap_or(u64::MAX));
+    fn is_within_ttl(&self, stamp: Stamp, clock: u64) -> bool {
+        let life = self.tombstone_ttl.map_or(0, |life| u64::try_from(life.as_micros()).unwrap_or(u64::MAX));
         stamp.hlc.saturating_add(life) > clock
     }
 
@@ -76,7 +78,7 @@ impl Retained {
     #[must_use]
     pub fn bury(&self, head: &Head, clock: u64) -> Option<Change> {
         let mut inner = self.inner.write();
-        inner.kept(&head.topic).filter(|kept| kept.serial == head.serial)?;
+        inner.entry(&head.topic).filter(|kept| kept.serial == head.serial)?;
         let (what, removed) = inner.write(&head.topic, head.stamp, self.deletion(), clock);
         drop(inner);
         drop(removed);
@@ -112,12 +114,12 @@ impl Retained {
     pub fn list(&self, buckets: &Buckets, after: Option<&str>, limit: usize, now: Time) -> List {
         let inner = self.inner.read();
         let (mut heads, mut steps) = (Vec::new(), 0);
-        for kept in inner.behind(after) {
+        for kept in inner.iter_after(after) {
             steps += 1;
             if buckets.has(kept.topic()) && kept.is_live(now) {
                 heads.push(head(kept));
             }
-            if heads.len() >= limit.max(1) || steps >= STEPS {
+            if heads.len() >= limit.max(1) || steps >= MAX_SCAN {
                 return List { heads, next: Some(kept.message.topic().to_owned()) };
             }
         }
@@ -134,11 +136,11 @@ impl Retained {
         theirs: &HashMap<Arc<str>, Stamp>,
         now: Time,
     ) -> List {
-        let mut list = self.list(buckets, after, STEPS, now);
+        let mut list = self.list(buckets, after, MAX_SCAN, now);
         if let Some(until) = until {
-            let is_within = |topic: &str| by_level(topic.as_bytes(), until.as_bytes()).is_le();
+            let is_within = |topic: &str| cmp_by_level(topic.as_bytes(), until.as_bytes()).is_le();
             list.heads.retain(|head| is_within(&head.topic));
-            list.next = list.next.filter(|next| by_level(next.as_bytes(), until.as_bytes()).is_lt());
+            list.next = list.next.filter(|next| cmp_by_level(next.as_bytes(), until.as_bytes()).is_lt());
         }
         list.heads.retain(|head| theirs.get(&head.topic).is_none_or(|stamp| *stamp < head.stamp));
         list
@@ -153,7 +155,7 @@ impl Retained {
             if buckets.has(topic.as_bytes()) {
                 heads.push(Head { topic: topic.clone(), stamp, serial: 0 });
             }
-            if heads.len() >= limit.max(1) || steps >= STEPS {
+            if heads.len() >= limit.max(1) || steps >= MAX_SCAN {
                 return List { heads, next: Some(topic.to_string()) };
             }
         }
@@ -163,19 +165,22 @@ impl Retained {
     #[must_use]
     pub fn message(&self, topic: &str, now: Time) -> Option<(SharedMessage, Stamp)> {
         let inner = self.inner.read();
-        inner.kept(topic).filter(|kept| kept.is_live(now)).map(|kept| (kept.message.clone(), kept.stamp))
+        inner.entry(topic).filter(|kept| kept.is_live(now)).map(|kept| (kept.message.clone(), kept.stamp))
     }
 
     /// Removes expired tombstones, and passes each chunk to `tell`.
     pub fn forget_deletions(&self, clock: u64, mut tell: impl FnMut(Vec<Change>)) {
-        let Some(life) = self.life else { return };
+        let Some(life) = self.tombstone_ttl else { return };
         loop {
             let gone: Vec<Change> = {
                 let tombstones = &mut self.inner.write().tombstones;
-                let forgotten = std::iter::from_fn(|| tombstones.forget(clock, life));
-                forgotten.take(CHUNK).map(|(topic, stamp)| Change { topic, stamp, what: What::Forgotten }).collect()
+                let forgotten = std::iter::from_fn(|| tombstones.pop_expired(clock, life));
+                forgotten
+                    .take(CHUNK_SIZE)
+                    .map(|(topic, stamp)| Change { topic, stamp, what: Content::Forgotten })
+                    .collect()
             };
-            let is_last = gone.len() < CHUNK;
+            let is_last = gone.len() < CHUNK_SIZE;
             if !gone.is_empty() {
                 tell(gone);
             }
@@ -188,18 +193,18 @@ impl Retained {
     /// Lowers stamps above `time` by `excess`. This node issued them while its clock was that far ahead. Other nodes
     /// rejected them, and would later treat them as newer than recent writes. `tell` gets the changes to store.
     pub fn lower(&self, time: u64, excess: u64, mut tell: impl FnMut(Vec<Change>)) {
-        for heads in self.above(time).chunks(CHUNK) {
+        for heads in self.heads_after(time).chunks(CHUNK_SIZE) {
             let mut changes = Vec::new();
             let mut inner = self.inner.write();
             for Head { topic, stamp, .. } in heads {
                 if inner.stamp(topic) != Some(*stamp) {
                     continue; // the topic was written since
                 }
-                let message = inner.kept(topic).map(|kept| What::Message(kept.message.clone()));
+                let message = inner.entry(topic).map(|kept| Content::Message(kept.message.clone()));
                 let lowered = Stamp { hlc: stamp.hlc.saturating_sub(excess), ..*stamp };
                 let (what, _) = inner.write(topic, lowered, message.unwrap_or_else(|| self.deletion()), time);
                 // A store keeps the later of two writes, so it must forget the old one first.
-                changes.push(Change { topic: topic.clone(), stamp: *stamp, what: What::Forgotten });
+                changes.push(Change { topic: topic.clone(), stamp: *stamp, what: Content::Forgotten });
                 changes.push(Change { topic: topic.clone(), stamp: lowered, what });
             }
             drop(inner);
@@ -220,14 +225,14 @@ impl Retained {
             let old = inner.deadlines.iter().filter(|((_, changed), _)| *changed <= serial);
             old.map(|((_, changed), message)| (message.clone(), *changed)).collect()
         };
-        for some in expiring.chunks(CHUNK) {
+        for some in expiring.chunks(CHUNK_SIZE) {
             let mut inner = self.inner.write();
-            let aged = some.iter().filter_map(|(message, changed)| inner.age(message, *changed, millis));
+            let aged = some.iter().filter_map(|(message, changed)| inner.shorten_expiry(message, *changed, millis));
             let changes = aged.flat_map(|(stamp, message)| {
                 let topic: Arc<str> = message.topic().into();
                 // A store ignores a write with a known stamp, so it must forget the old one first.
-                let forgotten = Change { topic: topic.clone(), stamp, what: What::Forgotten };
-                [forgotten, Change { topic, stamp, what: What::Message(message) }]
+                let forgotten = Change { topic: topic.clone(), stamp, what: Content::Forgotten };
+                [forgotten, Change { topic, stamp, what: Content::Message(message) }]
             });
             let changes = changes.collect();
             drop(inner);
@@ -236,12 +241,12 @@ impl Retained {
     }
 
     /// The writes and deletions with a later stamp than `time`.
-    fn above(&self, time: u64) -> Vec<Head> {
+    fn heads_after(&self, time: u64) -> Vec<Head> {
         let (mut found, mut after) = (Vec::new(), None::<Arc<str>>);
         loop {
             let inner = self.inner.read();
             let mut last = None;
-            for kept in inner.behind(after.as_deref()).take(STEPS) {
+            for kept in inner.iter_after(after.as_deref()).take(MAX_SCAN) {
                 last = Some(kept);
                 found.extend((kept.stamp.hlc > time).then(|| head(kept)));
             }
@@ -274,7 +279,7 @@ impl Retained {
     }
 }
 
-fn head(kept: &Kept) -> Head {
+fn head(kept: &RetainedEntry) -> Head {
     Head { topic: kept.message.topic().into(), stamp: kept.stamp, serial: kept.serial }
 }
 

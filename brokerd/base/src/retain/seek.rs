@@ -20,10 +20,10 @@ impl<'a> Seeker<'a> {
     }
 
     /// Checks the next topic. Topics must come in the order of `order::cmp_by_level`.
-    pub(super) fn judge(&mut self, topic: &[u8]) -> Verdict<'_> {
+    pub(super) fn check(&mut self, topic: &[u8]) -> Verdict<'_> {
         if topic.starts_with(b"$") && matches!(self.filter.first(), Some(&(b"+" | b"#"))) {
             // [MQTT-4.7.2-1]; `%` is the byte after `$`.
-            return self.leap(b"", b"%");
+            return self.seek_to(b"", b"%");
         }
         // `at` is where the next level begins. `sibling` is the end of the last level that a `+` stands for. If nothing
         // more can match below that level, its next sibling can.
@@ -34,25 +34,25 @@ impl<'a> Seeker<'a> {
                 return Verdict::Matches;
             }
             let Some(rest) = topic.get(at..) else {
-                return self.leap_below(topic, wanted);
+                return self.seek_below(topic, wanted);
             };
             let end = at + rest.iter().position(|byte| *byte == b'/').unwrap_or(rest.len());
             let level = &topic[at..end];
             if wanted == b"+" {
                 sibling = Some(end);
             } else if level < wanted {
-                return self.leap(&topic[..at], wanted);
+                return self.seek_to(&topic[..at], wanted);
             } else if level > wanted {
-                return self.leap_past(topic, sibling);
+                return self.seek_past(topic, sibling);
             }
             at = end + 1;
         }
-        if at > topic.len() { Verdict::Matches } else { self.leap_past(topic, sibling) }
+        if at > topic.len() { Verdict::Matches } else { self.seek_past(topic, sibling) }
     }
 
     /// The topic is too short, but topics below it may match.
-    fn leap_below(&mut self, topic: &[u8], wanted: &[u8]) -> Verdict<'_> {
-        self.leap(topic, b"/");
+    fn seek_below(&mut self, topic: &[u8], wanted: &[u8]) -> Verdict<'_> {
+        self.seek_to(topic, b"/");
         if wanted != b"+" {
             self.target.extend_from_slice(wanted);
         }
@@ -60,14 +60,14 @@ impl<'a> Seeker<'a> {
     }
 
     /// Jumps past everything below a level: NUL is the first byte after `/`.
-    fn leap_past(&mut self, topic: &[u8], end: Option<usize>) -> Verdict<'_> {
+    fn seek_past(&mut self, topic: &[u8], end: Option<usize>) -> Verdict<'_> {
         match end {
-            Some(end) => self.leap(&topic[..end], b"\0"),
+            Some(end) => self.seek_to(&topic[..end], b"\0"),
             None => Verdict::NoMore,
         }
     }
 
-    fn leap(&mut self, prefix: &[u8], rest: &[u8]) -> Verdict<'_> {
+    fn seek_to(&mut self, prefix: &[u8], rest: &[u8]) -> Verdict<'_> {
         self.target.clear();
         self.target.extend_from_slice(prefix);
         self.target.extend_from_slice(rest);

@@ -73,7 +73,7 @@ fn change() -> impl Strategy<Value = Change> {
 
 proptest! {
     #[test]
-    fn pages_hold_what_a_plain_map_holds_in_the_order_of_levels(
+    fn pages_match_model_in_level_order(
         changes in prop::collection::vec(change(), 1..150),
         filters in prop::collection::vec(filter(), 1..20),
         limit in 1..10_usize,
@@ -115,17 +115,17 @@ proptest! {
     }
 
     #[test]
-    fn a_leap_never_goes_back_nor_over_a_match(filter in filter(), from in topic(), to in topic()) {
+    fn seek_never_goes_back_or_skips_matches(filter in filter(), from in topic(), to in topic()) {
         let (mut seeker, mut other) = (Seeker::new(&filter), Seeker::new(&filter));
-        let matches = other.judge(to.as_bytes()) == Verdict::Matches;
+        let matches = other.check(to.as_bytes()) == Verdict::Matches;
         prop_assert_eq!(matches, naive(&filter, &to), "{:?} {:?}", filter, to);
-        match seeker.judge(from.as_bytes()) {
+        match seeker.check(from.as_bytes()) {
             Verdict::Matches => prop_assert!(naive(&filter, &from)),
-            Verdict::NoMore => prop_assert!(!matches || order::by_level(to.as_bytes(), from.as_bytes()).is_le()),
+            Verdict::NoMore => prop_assert!(!matches || order::cmp_by_level(to.as_bytes(), from.as_bytes()).is_le()),
             Verdict::Seek(target) => {
-                prop_assert!(order::by_level(target, from.as_bytes()).is_gt(), "{:?}", target);
-                let between = order::by_level(to.as_bytes(), from.as_bytes()).is_gt()
-                    && order::by_level(to.as_bytes(), target).is_lt();
+                prop_assert!(order::cmp_by_level(target, from.as_bytes()).is_gt(), "{:?}", target);
+                let between = order::cmp_by_level(to.as_bytes(), from.as_bytes()).is_gt()
+                    && order::cmp_by_level(to.as_bytes(), target).is_lt();
                 prop_assert!(!(matches && between), "{:?} leaps over {:?}", from, to);
             }
         }
@@ -164,7 +164,7 @@ fn replacements_may_exceed_limit_by_an_eighth() {
     let change = |message: SharedMessage| super::Change {
         topic: message.topic().into(),
         stamp: Stamp { hlc: 2, node: 1 },
-        what: What::Message(message),
+        what: Content::Message(message),
     };
     assert_eq!(store.merge(&change(message("t/99", &"x".repeat(5_000))), 2).unwrap_err(), Full);
     store.all(None, 100, NOW).messages.into_iter().for_each(|kept| drop(other.restore(&change(kept), 2).unwrap()));
@@ -197,7 +197,7 @@ fn retained_pages_survive_changes() {
 }
 
 #[test]
-fn a_plus_in_the_middle_leaps_over_what_lies_beside_it() {
+fn inner_wildcard_skips_unrelated_topics() {
     let store = Retained::new(UNLIMITED);
     for (i, j) in (0..20).flat_map(|i| (0..500).map(move |j| (i, j))) {
         store.set(message(&format!("a/{i}/{j}"), "x")).unwrap();
@@ -208,9 +208,9 @@ fn a_plus_in_the_middle_leaps_over_what_lies_beside_it() {
 }
 
 #[test]
-fn a_search_that_finds_nothing_ends_its_page_and_goes_on() {
+fn long_scan_returns_empty_page_with_cursor() {
     let store = Retained::new(UNLIMITED);
-    for i in 0..3 * STEPS {
+    for i in 0..3 * MAX_SCAN {
         store.set(message(&format!("a/{i}"), "x")).unwrap();
     }
     store.set(message("a/x/b", "x")).unwrap();
@@ -220,14 +220,14 @@ fn a_search_that_finds_nothing_ends_its_page_and_goes_on() {
 }
 
 #[test]
-fn all_that_expires_at_one_moment_goes_at_once() {
+fn expiry_removes_all_due_messages() {
     let store = Retained::new(UNLIMITED);
-    for i in 0..3 * CHUNK {
+    for i in 0..3 * CHUNK_SIZE {
         store.set(expiring(&format!("a/{i}"), 5)).unwrap();
     }
     assert_eq!(store.expire(Time(4), 0, |_| ()), 0);
     assert_eq!(store.get("a/1", Time(4)).map(|kept| kept.topic().to_owned()).as_deref(), Some("a/1"));
     assert!(store.get("a/1", Time(5)).is_none() && store.matching("#", None, 9, Time(5)).messages.is_empty());
-    assert_eq!(store.expire(Time(5), 0, |_| ()), 3 * CHUNK);
+    assert_eq!(store.expire(Time(5), 0, |_| ()), 3 * CHUNK_SIZE);
     assert_eq!(store.counts(), Counts::default());
 }

@@ -22,7 +22,7 @@ pub(super) struct Tombstones {
     by_age: BTreeMap<u64, (Arc<str>, u64)>,
     bytes: usize,
     /// The maximum number of tombstones, and their maximum bytes.
-    most: (usize, usize),
+    limits: (usize, usize),
     /// Deletions that were not remembered because of their limit.
     pub(super) unremembered: u64,
     /// Deletions that this node learned of at this time or earlier may be forgotten.
@@ -30,15 +30,15 @@ pub(super) struct Tombstones {
 }
 
 /// The bytes that a deletion takes besides its topic.
-const TOMBSTONE: usize = 160;
+const TOMBSTONE_OVERHEAD: usize = 160;
 
 impl Tombstones {
     pub(super) fn new(max_messages: usize, max_bytes: usize) -> Self {
-        Self { most: (max_messages, max_bytes), ..Self::default() }
+        Self { limits: (max_messages, max_bytes), ..Self::default() }
     }
 
     pub(super) const fn set_limits(&mut self, max_messages: usize, max_bytes: usize) {
-        self.most = (max_messages, max_bytes);
+        self.limits = (max_messages, max_bytes);
     }
 
     pub(super) fn stamp(&self, topic: &str) -> Option<Stamp> {
@@ -52,12 +52,12 @@ impl Tombstones {
     /// Adds a tombstone. Returns false if a limit is reached.
     pub(super) fn add(&mut self, topic: Arc<str>, stamp: Stamp, serial: u64, learned: u64) -> bool {
         self.remove(&topic);
-        if self.by_topic.len() >= self.most.0 || self.bytes >= self.most.1 {
+        if self.by_topic.len() >= self.limits.0 || self.bytes >= self.limits.1 {
             self.horizon = self.horizon.max(learned);
             self.unremembered += 1;
             return false;
         }
-        self.bytes += topic.len() + TOMBSTONE;
+        self.bytes += topic.len() + TOMBSTONE_OVERHEAD;
         self.by_age.insert(serial, (topic.clone(), learned));
         self.by_topic.insert(topic, Tombstone { stamp, serial });
         true
@@ -67,12 +67,12 @@ impl Tombstones {
     pub(super) fn remove(&mut self, topic: &str) {
         if let Some(tombstone) = self.by_topic.remove(topic) {
             self.by_age.remove(&tombstone.serial);
-            self.bytes -= topic.len() + TOMBSTONE;
+            self.bytes -= topic.len() + TOMBSTONE_OVERHEAD;
         }
     }
 
     /// Removes the oldest tombstone, if it has expired.
-    pub(super) fn forget(&mut self, now: u64, life: Duration) -> Option<(Arc<str>, Stamp)> {
+    pub(super) fn pop_expired(&mut self, now: u64, life: Duration) -> Option<(Arc<str>, Stamp)> {
         let (topic, learned) = self.by_age.first_key_value()?.1.clone();
         let life = u64::try_from(life.as_micros()).unwrap_or(u64::MAX);
         let stamp = self.stamp(&topic).filter(|_| learned.saturating_add(life) <= now)?;

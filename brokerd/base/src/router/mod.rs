@@ -8,8 +8,8 @@ mod partition_log;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-pub use groups::{Chosen, Groups, Presence, Strategy, Target, Terms, Weight, publisher_key};
-pub use index::{Counts, Fingerprint, Index, full_queue_filter, is_of_full_queues};
+pub use groups::{GroupTarget, Groups, Presence, Selection, Strategy, Target, Weight, publisher_key};
+pub use index::{Counts, Fingerprint, Index, full_queue_filter, is_full_queue_filter};
 use mqtt::message::SharedMessage;
 use parking_lot::Mutex;
 pub use partition_log::{LogEntry, LogRead, NodeTag};
@@ -100,7 +100,7 @@ pub struct Matches {
     /// The nodes with a matching row, whether they are up or not.
     pub remote: PeerSet,
     /// The target of each shared group: see [`Groups::choose`].
-    pub shared: Vec<Chosen>,
+    pub shared: Vec<GroupTarget>,
 }
 
 impl Matches {
@@ -283,13 +283,13 @@ pub struct Delivery {
     /// are adjacent.
     pub subscribers: Subscribers,
     /// Set for a shared group. `subscribers` then has the chosen member. If it is empty, the worker chooses again.
-    pub shared: Option<ForGroup>,
+    pub shared: Option<GroupDelivery>,
     /// See [`publisher_key`]; 0 if unknown.
     pub publisher: u64,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct ForGroup {
+pub struct GroupDelivery {
     /// `$share/name/filter`.
     pub group: Arc<str>,
     pub key: u64,
@@ -306,7 +306,7 @@ type OnOutcome = Box<dyn FnOnce(Outcome) + Send + Sync>;
 pub struct OnDelivered {
     done: Mutex<Option<OnOutcome>>,
     has_failed: AtomicBool,
-    is_patient: bool,
+    waits_forever: bool,
     is_urgent: AtomicBool,
 }
 
@@ -314,18 +314,18 @@ impl OnDelivered {
     /// Calls `done` once, when the last clone of the returned handle is dropped.
     #[must_use]
     pub fn new(done: impl FnOnce(Outcome) + Send + Sync + 'static) -> Arc<Self> {
-        Self::with(Box::new(done), false)
+        Self::from_callback(Box::new(done), false)
     }
 
     /// Like [`Self::new`], for a caller that waits for as long as necessary.
     #[must_use]
     pub fn patient(done: impl FnOnce(Outcome) + Send + Sync + 'static) -> Arc<Self> {
-        Self::with(Box::new(done), true)
+        Self::from_callback(Box::new(done), true)
     }
 
-    fn with(done: OnOutcome, is_patient: bool) -> Arc<Self> {
+    fn from_callback(done: OnOutcome, is_patient: bool) -> Arc<Self> {
         let (has_failed, is_urgent) = (AtomicBool::new(false), AtomicBool::new(true));
-        Arc::new(Self { done: Mutex::new(Some(done)), has_failed, is_patient, is_urgent })
+        Arc::new(Self { done: Mutex::new(Some(done)), has_failed, waits_forever: is_patient, is_urgent })
     }
 
     /// Lets the deliveries wait for `persistence.commit_delay`.
@@ -345,7 +345,7 @@ impl OnDelivered {
     /// A delivery may still be stored, but not in time. Reports a failure to the caller, unless the caller waits for as
     /// long as necessary.
     pub fn give_up(&self) {
-        if self.is_patient {
+        if self.waits_forever {
             return;
         }
         let done = self.done.lock().take();
@@ -383,9 +383,9 @@ pub trait Mailboxes: Send + Sync {
 }
 
 #[derive(Debug, Default)]
-pub struct Alone;
+pub struct StandaloneForward;
 
-impl Forward for Alone {
+impl Forward for StandaloneForward {
     fn route_changed(&self, _: &Arc<str>, _: bool) -> u64 {
         0
     }

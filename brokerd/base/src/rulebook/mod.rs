@@ -10,11 +10,11 @@ use std::sync::Arc;
 
 use brokerd_config::{self as config, Config};
 use parking_lot::Mutex;
-use rules::{Definition, MAX_RULES, Mistake, Rule, RuleSet, Sinks};
+use rules::{CompileError, Definition, MAX_RULES, Rule, RuleSet, Sinks};
 pub use stats::{Counts, LastError, Stats};
-pub use trial::{Sample, Trial, Tried};
+pub use trial::{Sample, Trial, TrialResults};
 
-use crate::alarms::{Description, Found};
+use crate::alarms::{AlarmCause, Description};
 
 const MAX_TRIALS: usize = 4;
 
@@ -27,25 +27,25 @@ pub enum Origin {
 }
 
 #[derive(Clone, Debug)]
-pub struct Listed {
+pub struct RuleEntry {
     pub definition: Definition,
     pub origin: Origin,
     /// A stored rule may name a bridge that this node lacks. The node then refuses the messages that the rule selects.
-    pub rule: Result<Arc<Rule>, Mistake>,
+    pub rule: Result<Arc<Rule>, CompileError>,
     /// The statistics survive a change of the rule.
     pub stats: Arc<Stats>,
 }
 
 /// The rules that the workers run.
 #[derive(Debug)]
-pub struct Active {
+pub struct ActiveRules {
     pub set: RuleSet,
     /// Indexed like `set`.
     pub stats: Vec<Arc<Stats>>,
     pub trials: Vec<Arc<Trial>>,
 }
 
-impl Active {
+impl ActiveRules {
     #[must_use]
     pub fn has_events(&self) -> bool {
         self.set.has_events() || self.trials.iter().any(|trial| trial.rule.has_events())
@@ -64,8 +64,8 @@ struct State {
     configured: Vec<Definition>,
     stored: Vec<Definition>,
     trials: Vec<Arc<Trial>>,
-    listed: BTreeMap<String, Listed>,
-    active: Option<Arc<Active>>,
+    entries: BTreeMap<String, RuleEntry>,
+    active: Option<Arc<ActiveRules>>,
 }
 
 impl Rulebook {
@@ -93,7 +93,7 @@ impl Rulebook {
     ///
     /// # Errors
     /// The first error in the definition.
-    pub fn compile(&self, definition: Definition) -> Result<Rule, Mistake> {
+    pub fn compile(&self, definition: Definition) -> Result<Rule, CompileError> {
         let sinks = self.state.lock().sinks.clone();
         Rule::compile(definition, &sinks)
     }
@@ -104,7 +104,7 @@ impl Rulebook {
         let (sinks, listed) = (config::sinks(&config.bridges), self.list());
         let running =
             listed.into_iter().filter(|it| it.origin == Origin::Cluster && it.definition.enable && it.rule.is_ok());
-        let problem = |Listed { definition, .. }| {
+        let problem = |RuleEntry { definition, .. }| {
             let id = definition.id.clone();
             let mistake = match config.rules.iter().any(|rule| rule.id == id) {
                 true => format!("[rules.{id}] would hide it"),
@@ -119,18 +119,18 @@ impl Rulebook {
 
     /// Ordered by id.
     #[must_use]
-    pub fn list(&self) -> Vec<Listed> {
-        self.state.lock().listed.values().cloned().collect()
+    pub fn list(&self) -> Vec<RuleEntry> {
+        self.state.lock().entries.values().cloned().collect()
     }
 
     #[must_use]
-    pub fn get(&self, id: &str) -> Option<Listed> {
-        self.state.lock().listed.get(id).cloned()
+    pub fn get(&self, id: &str) -> Option<RuleEntry> {
+        self.state.lock().entries.get(id).cloned()
     }
 
     /// `None` if nothing runs.
     #[must_use]
-    pub fn active(&self) -> Option<Arc<Active>> {
+    pub fn active(&self) -> Option<Arc<ActiveRules>> {
         self.state.lock().active.clone()
     }
 
@@ -152,7 +152,7 @@ impl Rulebook {
 
     /// Compiles only what has changed.
     fn rebuild(&self, state: &mut State, has_new_sinks: bool) {
-        let (mut before, mut listed) = (std::mem::take(&mut state.listed), BTreeMap::new());
+        let (mut before, mut listed) = (std::mem::take(&mut state.entries), BTreeMap::new());
         let configured = state.configured.iter().map(|definition| (definition, Origin::Configuration));
         for (definition, origin) in configured.chain(state.stored.iter().map(|it| (it, Origin::Cluster))) {
             if listed.contains_key(&definition.id) {
@@ -162,34 +162,34 @@ impl Rulebook {
             let stats = former.as_ref().map_or_else(|| Arc::new(Stats::new(self.workers)), |it| it.stats.clone());
             let rule = match former.filter(|it| !has_new_sinks && it.definition == *definition && it.rule.is_ok()) {
                 _ if listed.len() >= MAX_RULES => {
-                    Err(Mistake { key: "id", why: format!("there are more than {MAX_RULES} rules: delete some") })
+                    Err(CompileError { key: "id", why: format!("there are more than {MAX_RULES} rules: delete some") })
                 }
                 Some(former) => former.rule,
                 None => Rule::compile(definition.clone(), &state.sinks).map(Arc::new),
             };
-            listed.insert(definition.id.clone(), Listed { definition: definition.clone(), origin, rule, stats });
+            listed.insert(definition.id.clone(), RuleEntry { definition: definition.clone(), origin, rule, stats });
         }
         let enabled = listed.values().filter(|it| it.definition.enable).filter_map(|it| {
             it.rule.clone().ok().or_else(|| Rule::without_actions(it.definition.clone()).map(Arc::new))
         });
         let set = RuleSet::new(enabled.collect());
         let stats = set.rules().iter().filter_map(|rule| Some(listed.get(rule.id())?.stats.clone())).collect();
-        let active = Active { set, stats, trials: state.trials.clone() };
+        let active = ActiveRules { set, stats, trials: state.trials.clone() };
         state.active = (!active.stats.is_empty() || !active.trials.is_empty()).then(|| Arc::new(active));
-        state.listed = listed;
+        state.entries = listed;
     }
 
     /// `now` is in milliseconds since 1970.
     #[must_use]
-    pub fn alarms(&self, now: u64) -> Vec<Found> {
-        let alarm = |(id, listed): (&String, &Listed)| {
+    pub fn alarms(&self, now: u64) -> Vec<AlarmCause> {
+        let alarm = |(id, listed): (&String, &RuleEntry)| {
             let next = format!("brokerctl rules show {id}");
             match &listed.rule {
                 _ if !listed.definition.enable => None,
                 Err(mistake) => {
                     let what = format!("the rule {id} does not run on this node: {mistake}");
                     let remedy = "The node refuses the messages that it selects. Give all nodes the same bridges, or change the rule.";
-                    Some(Found::critical("rule_invalid", id, Description::new(what, remedy), next))
+                    Some(AlarmCause::critical("rule_invalid", id, Description::new(what, remedy), next))
                 }
                 Ok(rule) => listed.stats.recent_failure(now).map(|why| {
                     let what = format!("the rule {id} has failed: {why}");
@@ -199,10 +199,10 @@ impl Rulebook {
                             "Outputs are missing. Correct the rule or the devices. `on_error` keeps such messages."
                         }
                     };
-                    Found::warning("rule_failing", id, Description::new(what, remedy), next)
+                    AlarmCause::warning("rule_failing", id, Description::new(what, remedy), next)
                 }),
             }
         };
-        self.state.lock().listed.iter().filter_map(alarm).collect()
+        self.state.lock().entries.iter().filter_map(alarm).collect()
     }
 }

@@ -8,9 +8,9 @@ use rules::Verdict;
 
 const MAX_ERRORS: usize = 10;
 /// How long a failure keeps the alarm active. One failure is enough, because its message may already be acknowledged.
-const CALM: u64 = 60_000;
+const ALARM_MILLIS: u64 = 60_000;
 /// The limit for the `console` action.
-const MAX_LINES: u64 = 20;
+const MAX_LINES_PER_SECOND: u64 = 20;
 const MAX_TOPIC_CHARS: usize = 200;
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -46,11 +46,11 @@ pub struct LastError {
 /// The fields of [`Counts`] for one worker, on a cache line of their own.
 #[derive(Debug, Default)]
 #[repr(align(64))]
-struct Share([AtomicU64; 5]);
+struct WorkerCounts([AtomicU64; 5]);
 
 #[derive(Debug)]
 pub struct Stats {
-    shares: Box<[Share]>,
+    per_worker: Box<[WorkerCounts]>,
     /// The oldest comes first.
     errors: Mutex<VecDeque<LastError>>,
     /// The current second, and the lines of `console` in it.
@@ -59,11 +59,15 @@ pub struct Stats {
 
 impl Stats {
     pub(super) fn new(workers: usize) -> Self {
-        Self { shares: (0..workers).map(|_| Share::default()).collect(), errors: <_>::default(), lines: <_>::default() }
+        Self {
+            per_worker: (0..workers).map(|_| WorkerCounts::default()).collect(),
+            errors: <_>::default(),
+            lines: <_>::default(),
+        }
     }
 
     fn add(&self, worker: u16, field: usize, count: usize) {
-        if let Some(Share(fields)) = self.shares.get(usize::from(worker)) {
+        if let Some(WorkerCounts(fields)) = self.per_worker.get(usize::from(worker)) {
             fields[field].fetch_add(count as u64, Ordering::Relaxed);
         }
     }
@@ -92,7 +96,7 @@ impl Stats {
     pub fn note_error(&self, why: &dyn std::fmt::Display, topic: &str, now: u64) -> bool {
         // Another worker is recording a failure of this rule, which is as good an example.
         let Some(mut errors) = self.errors.try_lock() else { return false };
-        let is_first = errors.back().is_none_or(|last| now.saturating_sub(last.at) > CALM);
+        let is_first = errors.back().is_none_or(|last| now.saturating_sub(last.at) > ALARM_MILLIS);
         if errors.len() == MAX_ERRORS {
             errors.pop_front();
         }
@@ -109,12 +113,12 @@ impl Stats {
     pub fn may_log(&self, now: u64) -> bool {
         let mut lines = self.lines.lock();
         *lines = (now / 1000, if lines.0 == now / 1000 { lines.1 + 1 } else { 1 });
-        lines.1 <= MAX_LINES
+        lines.1 <= MAX_LINES_PER_SECOND
     }
 
     #[must_use]
     pub fn counts(&self) -> Counts {
-        let sum = |field: usize| self.shares.iter().map(|share| share.0[field].load(Ordering::Relaxed)).sum();
+        let sum = |field: usize| self.per_worker.iter().map(|share| share.0[field].load(Ordering::Relaxed)).sum();
         Counts { passed: sum(0), no_result: sum(1), failed: sum(2), actions: sum(3), actions_failed: sum(4) }
     }
 
@@ -124,11 +128,15 @@ impl Stats {
     }
 
     pub fn reset(&self) {
-        self.shares.iter().flat_map(|share| &share.0).for_each(|field| field.store(0, Ordering::Relaxed));
+        self.per_worker.iter().flat_map(|share| &share.0).for_each(|field| field.store(0, Ordering::Relaxed));
         self.errors.lock().clear();
     }
 
     pub(super) fn recent_failure(&self, now: u64) -> Option<String> {
-        self.errors.lock().back().filter(|last| now.saturating_sub(last.at) <= CALM).map(|last| last.why.clone())
+        self.errors
+            .lock()
+            .back()
+            .filter(|last| now.saturating_sub(last.at) <= ALARM_MILLIS)
+            .map(|last| last.why.clone())
     }
 }

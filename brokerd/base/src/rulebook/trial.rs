@@ -20,7 +20,7 @@ pub struct Sample {
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Tried {
+pub struct TrialResults {
     pub counts: Counts,
     pub samples: Vec<Sample>,
     bytes: usize,
@@ -31,12 +31,12 @@ pub struct Trial {
     pub(super) rule: Rule,
     /// In milliseconds since 1970. The trial costs nothing afterwards, even if nobody ends it.
     until: u64,
-    tried: Mutex<Tried>,
+    results: Mutex<TrialResults>,
 }
 
 impl Trial {
     pub(super) fn new(rule: Rule, until: u64) -> Self {
-        Self { rule, until, tried: Mutex::default() }
+        Self { rule, until, results: Mutex::default() }
     }
 
     /// Returns the steps that the rule has taken.
@@ -45,7 +45,7 @@ impl Trial {
             return 0;
         }
         let mut report = self.rule.test(input, limits);
-        let (steps, tried) = (report.steps, &mut *self.tried.lock());
+        let (steps, tried) = (report.steps, &mut *self.results.lock());
         tried.counts.actions += report.outputs.len() as u64;
         let count = match &report {
             Report { error: Some(_), .. } => &mut tried.counts.failed,
@@ -67,7 +67,7 @@ impl Trial {
 
     /// The results so far.
     #[must_use]
-    pub fn tried(&self) -> Tried {
-        self.tried.lock().clone()
+    pub fn tried(&self) -> TrialResults {
+        self.results.lock().clone()
     }
 }

@@ -23,7 +23,7 @@ impl Fields {
 
     /// Escapes hidden characters, so that text from clients cannot control a terminal. JSON itself escapes only the
     /// control characters of ASCII. Hidden characters occur only within strings.
-    fn line(self) -> String {
+    fn into_line(self) -> String {
         let mut line = String::new();
         for c in Value::Object(self.0).to_string().chars() {
             if files::is_hidden(c) {
@@ -58,7 +58,7 @@ impl Visit for Fields {
     }
 }
 
-fn begin(level: &str, target: &str) -> Fields {
+fn base_fields(level: &str, target: &str) -> Fields {
     let mut time = String::new();
     let _ = SystemTime.format_time(&mut Writer::new(&mut time));
     let own = [("timestamp", time.as_str()), ("level", level), ("target", target)];
@@ -72,15 +72,15 @@ where
 {
     fn format_event(&self, _: &FmtContext<'_, S, N>, mut writer: Writer<'_>, event: &Event<'_>) -> fmt::Result {
         let about = event.metadata();
-        let mut fields = begin(about.level().as_str(), &to_log_names(about.target()));
+        let mut fields = base_fields(about.level().as_str(), &to_log_names(about.target()));
         event.record(&mut fields);
-        writer.write_str(&fields.line())
+        writer.write_str(&fields.into_line())
     }
 }
 
 /// A line that is not an event, such as the reason why the process ends.
-pub(super) fn line(text: &str) -> String {
-    let mut fields = begin("ERROR", "brokerd");
+pub(super) fn error_line(text: &str) -> String {
+    let mut fields = base_fields("ERROR", "brokerd");
     fields.0.insert("message".into(), text.trim_end().into());
-    fields.line()
+    fields.into_line()
 }

@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 
 use crate::time::wall_millis;
 
-const LIMIT: usize = 32;
+const MAX_RAISED: usize = 32;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Raised {
@@ -14,36 +14,41 @@ pub struct Raised {
     pub level: String,
     /// Milliseconds since 1970.
     pub until: u64,
-    ends: Instant,
+    deadline: Instant,
 }
 
 #[derive(Debug)]
 pub(super) struct Filters {
     /// The filter of the operator, without raised levels.
-    pub(super) own: String,
+    pub(super) base: String,
     raised: Vec<Raised>,
 }
 
 impl Filters {
     pub(super) const fn new() -> Self {
-        Self { own: String::new(), raised: Vec::new() }
+        Self { base: String::new(), raised: Vec::new() }
     }
 
     /// Raises the level of a target, or replaces an earlier raise. Fails if there are too many.
     pub(super) fn raise(&mut self, target: &str, level: &str, lasts: Duration) -> Result<(), String> {
         self.raised.retain(|one| one.target != target);
-        if self.raised.len() >= LIMIT {
-            return Err(format!("{LIMIT} modules have extra logging already: wait until one ends"));
+        if self.raised.len() >= MAX_RAISED {
+            return Err(format!("{MAX_RAISED} modules have extra logging already: wait until one ends"));
         }
         let until = wall_millis().saturating_add(u64::try_from(lasts.as_millis()).unwrap_or(u64::MAX));
-        self.raised.push(Raised { target: target.into(), level: level.into(), until, ends: Instant::now() + lasts });
+        self.raised.push(Raised {
+            target: target.into(),
+            level: level.into(),
+            until,
+            deadline: Instant::now() + lasts,
+        });
         Ok(())
     }
 
     /// Removes expired raises. Returns whether there were any.
-    pub(super) fn settle(&mut self, now: Instant) -> bool {
+    pub(super) fn expire(&mut self, now: Instant) -> bool {
         let before = self.raised.len();
-        self.raised.retain(|one| one.ends > now);
+        self.raised.retain(|one| one.deadline > now);
         self.raised.len() < before
     }
 
@@ -53,7 +58,7 @@ impl Filters {
 
     /// The filter in force. If a target has two directives, the later one wins.
     pub(super) fn text(&self) -> String {
-        self.raised.iter().fold(self.own.clone(), |text, one| format!("{text},{}={}", one.target, one.level))
+        self.raised.iter().fold(self.base.clone(), |text, one| format!("{text},{}={}", one.target, one.level))
     }
 }
 
@@ -63,7 +68,7 @@ mod tests {
 
     #[test]
     fn raised_level_expires() {
-        let mut filters = Filters { own: "warn,brokerd::cluster=error".into(), ..Filters::new() };
+        let mut filters = Filters { base: "warn,brokerd::cluster=error".into(), ..Filters::new() };
         let minute = Duration::from_secs(60);
         assert_eq!(filters.raise("brokerd::cluster", "debug", minute), Ok(()));
         assert_eq!(filters.raise("brokerd::clients", "debug", 2 * minute), Ok(()));
@@ -71,7 +76,7 @@ mod tests {
         assert_eq!(filters.raise("brokerd::cluster", "trace", minute), Ok(()), "once more, and not twice");
         assert_eq!(filters.text(), "warn,brokerd::cluster=error,brokerd::clients=debug,brokerd::cluster=trace");
         let later = Instant::now() + minute;
-        assert!(filters.settle(later) && !filters.settle(later));
+        assert!(filters.expire(later) && !filters.expire(later));
         assert_eq!(filters.text(), "warn,brokerd::cluster=error,brokerd::clients=debug");
     }
 }

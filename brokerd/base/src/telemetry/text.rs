@@ -22,7 +22,7 @@ fn colour(level: Level) -> &'static str {
     }
 }
 const DIM: &str = "\x1b[2m";
-const END: &str = "\x1b[0m";
+const RESET: &str = "\x1b[0m";
 
 impl<S, N> FormatEvent<S, N> for Text
 where
@@ -32,7 +32,7 @@ where
     fn format_event(&self, context: &FmtContext<'_, S, N>, mut writer: Writer<'_>, event: &Event<'_>) -> fmt::Result {
         let about = event.metadata();
         let (level, target) = (*about.level(), to_log_names(about.target()));
-        let (dim, colour, end) = if writer.has_ansi_escapes() { (DIM, colour(level), END) } else { ("", "", "") };
+        let (dim, colour, end) = if writer.has_ansi_escapes() { (DIM, colour(level), RESET) } else { ("", "", "") };
         writer.write_str(dim)?;
         SystemTime.format_time(&mut writer)?;
         write!(writer, "{end} {colour}{level:>5}{end} {dim}{target}:{end} ")?;

@@ -7,26 +7,26 @@ use ring::rand::{SecureRandom, SystemRandom};
 use tokio::time::Instant;
 use zeroize::Zeroizing;
 
-use super::Given;
+use super::ExportedKey;
 
 /// How long a key encrypts.
-pub(super) const PERIOD: Duration = Duration::from_secs(6 * 3600);
+pub(super) const ROTATION_INTERVAL: Duration = Duration::from_secs(6 * 3600);
 /// How long a key decrypts. Then it is erased.
-pub(super) const LIFE: Duration = Duration::from_secs(12 * 3600);
+pub(super) const KEY_LIFETIME: Duration = Duration::from_secs(12 * 3600);
 /// More than one process has, because the keys of a node's earlier processes stay valid after a restart.
-pub(super) const MAX_OF_NODE: usize = 8;
+pub(super) const MAX_KEYS_PER_PEER: usize = 8;
 /// The limit for all peers together.
-pub(super) const LIMIT: usize = 64 * MAX_OF_NODE;
+pub(super) const MAX_PEER_KEYS: usize = 64 * MAX_KEYS_PER_PEER;
 
-pub(super) type Name = [u8; 16];
+pub(super) type KeyName = [u8; 16];
 pub(super) type Secret = Zeroizing<[u8; 32]>;
 /// The digest of a listener's trust settings.
-pub(super) type Profile = [u8; 32];
+pub(super) type TrustDigest = [u8; 32];
 
 pub(super) struct Key {
-    pub(super) name: Name,
+    pub(super) name: KeyName,
     pub(super) secret: Secret,
-    until: Instant,
+    expires_at: Instant,
 }
 
 impl Key {
@@ -35,14 +35,14 @@ impl Key {
         let (mut name, mut secret) = ([0; 16], Secret::default());
         SystemRandom::new().fill(&mut name).ok()?;
         SystemRandom::new().fill(&mut *secret).ok()?;
-        Some(Self { name, secret, until: now + LIFE })
+        Some(Self { name, secret, expires_at: now + KEY_LIFETIME })
     }
 
     pub(super) fn age(&self, now: Instant) -> Duration {
-        LIFE.saturating_sub(self.until.saturating_duration_since(now))
+        KEY_LIFETIME.saturating_sub(self.expires_at.saturating_duration_since(now))
     }
 
-    fn sealing(&self, profile: &Profile) -> Option<LessSafeKey> {
+    fn derive_aead_key(&self, profile: &TrustDigest) -> Option<LessSafeKey> {
         let root = Salt::new(HKDF_SHA256, b"brokerd tls ticket 1").extract(&*self.secret);
         let info = [&profile[..]];
         let key = root.expand(&info, &CHACHA20_POLY1305).ok()?;
@@ -56,63 +56,69 @@ pub(super) struct Keys {
     pub(super) own: Vec<Key>,
     /// Peers get this key now, and it encrypts from the next rotation on.
     pub(super) next: Option<Key>,
-    pub(super) others: Vec<(Arc<str>, Key)>,
+    pub(super) peer_keys: Vec<(Arc<str>, Key)>,
 }
 
 impl Keys {
     /// Returns whether there is a new key.
-    pub(super) fn turn(&mut self, now: Instant) -> bool {
+    pub(super) fn rotate(&mut self, now: Instant) -> bool {
         self.own.extend(self.next.take());
-        self.own.retain(|key| key.until > now);
-        self.others.retain(|(_, key)| key.until > now);
-        if self.own.last().is_none_or(|key| key.age(now) >= PERIOD) {
+        self.own.retain(|key| key.expires_at > now);
+        self.peer_keys.retain(|(_, key)| key.expires_at > now);
+        if self.own.last().is_none_or(|key| key.age(now) >= ROTATION_INTERVAL) {
             self.next = Key::random(now);
         }
         self.next.is_some()
     }
 
-    pub(super) fn take(&mut self, from: &Arc<str>, given: impl IntoIterator<Item = Given>, now: Instant) {
-        for Given { name, secret, age } in given.into_iter().take(MAX_OF_NODE) {
-            let is_known = self.others.iter().any(|(_, key)| key.name == name);
-            let left = LIFE.saturating_sub(age);
+    pub(super) fn add_peer_keys(
+        &mut self,
+        from: &Arc<str>,
+        given: impl IntoIterator<Item = ExportedKey>,
+        now: Instant,
+    ) {
+        for ExportedKey { name, secret, age } in given.into_iter().take(MAX_KEYS_PER_PEER) {
+            let is_known = self.peer_keys.iter().any(|(_, key)| key.name == name);
+            let left = KEY_LIFETIME.saturating_sub(age);
             if is_known || left.is_zero() {
                 continue;
             }
             let is_its = |(node, _): &(Arc<str>, Key)| node == from;
-            if self.others.iter().filter(|other| is_its(other)).count() == MAX_OF_NODE {
-                self.others.remove(self.others.iter().position(is_its).unwrap_or_default());
-            } else if self.others.len() == LIMIT {
-                self.others.remove(0);
+            if self.peer_keys.iter().filter(|other| is_its(other)).count() == MAX_KEYS_PER_PEER {
+                self.peer_keys.remove(self.peer_keys.iter().position(is_its).unwrap_or_default());
+            } else if self.peer_keys.len() == MAX_PEER_KEYS {
+                self.peer_keys.remove(0);
             }
-            self.others.push((from.clone(), Key { name, secret, until: now + left }));
+            self.peer_keys.push((from.clone(), Key { name, secret, expires_at: now + left }));
         }
     }
 
-    pub(super) fn seal(&self, profile: &Profile, session: &[u8], now: Instant) -> Option<Vec<u8>> {
-        let key = self.own.last().filter(|key| key.until > now)?;
+    pub(super) fn seal(&self, profile: &TrustDigest, session: &[u8], now: Instant) -> Option<Vec<u8>> {
+        let key = self.own.last().filter(|key| key.expires_at > now)?;
         // Random, because a counter would reveal the number of clients.
         let mut nonce = [0; NONCE_LEN];
         SystemRandom::new().fill(&mut nonce).ok()?;
         let mut body = session.to_vec();
-        let sealing = key.sealing(profile)?;
+        let sealing = key.derive_aead_key(profile)?;
         sealing.seal_in_place_append_tag(Nonce::assume_unique_for_key(nonce), Aad::from(key.name), &mut body).ok()?;
         Some([&key.name[..], &nonce, &body].concat())
     }
 
-    pub(super) fn open(&self, profile: &Profile, ticket: &[u8], now: Instant) -> Opened {
+    pub(super) fn open(&self, profile: &TrustDigest, ticket: &[u8], now: Instant) -> Opened {
         let Some((name, rest)) = ticket.split_first_chunk::<16>() else { return Opened::Unknown };
         let Some((nonce, body)) = rest.split_first_chunk::<NONCE_LEN>() else { return Opened::Unknown };
         let own = self.own.iter().map(|key| (key, false));
-        let mut live = own.chain(self.others.iter().map(|(_, key)| (key, true))).filter(|(key, _)| key.until > now);
+        let mut live =
+            own.chain(self.peer_keys.iter().map(|(_, key)| (key, true))).filter(|(key, _)| key.expires_at > now);
         let Some((key, is_others)) = live.find(|(key, _)| key.name == *name) else { return Opened::Unknown };
         let mut body = body.to_vec();
         let nonce = Nonce::assume_unique_for_key(*nonce);
-        let opened = key.sealing(profile).and_then(|sealing| {
+        let opened = key.derive_aead_key(profile).and_then(|sealing| {
             let length = sealing.open_in_place(nonce, Aad::from(name), &mut body).ok()?.len();
             body.truncate(length);
             Some(body)
         });
-        opened.map_or(Opened::Refused, |session| Opened::Session { session, is_others })
+        opened.map_or(Opened::Refused, |session| Opened::Session { session, is_from_peer: is_others })
     }
 }
 
@@ -121,7 +127,7 @@ pub(super) enum Opened {
     Session {
         session: Vec<u8>,
         /// Whether another node issued the ticket.
-        is_others: bool,
+        is_from_peer: bool,
     },
     /// No live key has the name in the ticket.
     Unknown,

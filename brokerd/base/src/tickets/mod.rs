@@ -19,11 +19,11 @@ use ring::digest::{SHA256, digest};
 use rustls::server::ProducesTickets;
 use tokio::time::Instant;
 
-use self::keys::{Key, Keys, LIFE, Name, Opened, Profile, Secret};
+use self::keys::{KEY_LIFETIME, Key, KeyName, Keys, Opened, Secret, TrustDigest};
 use crate::metrics::{Counters, Metric, Metrics};
 
-pub struct Given {
-    pub name: Name,
+pub struct ExportedKey {
+    pub name: KeyName,
     pub secret: Secret,
     /// The age is sent, because nodes do not compare clocks.
     pub age: Duration,
@@ -45,7 +45,7 @@ pub struct Tickets(Arc<Shared>);
 
 struct Shared {
     keys: RwLock<Keys>,
-    made_tx: watch::Sender<()>,
+    new_key_tx: watch::Sender<()>,
     /// Every worker does handshakes, but a block of counters is for one thread at a time.
     counters: Mutex<Arc<Counters>>,
 }
@@ -55,11 +55,11 @@ impl Tickets {
     #[must_use]
     pub fn new(counters: Arc<Counters>) -> Self {
         let (mut keys, now) = (Keys::default(), Instant::now());
-        keys.turn(now);
-        keys.turn(now); // no node has an earlier key, so this one is used at once
+        keys.rotate(now);
+        keys.rotate(now); // no node has an earlier key, so this one is used at once
         Self(Arc::new(Shared {
             keys: RwLock::new(keys),
-            made_tx: watch::Sender::new(()),
+            new_key_tx: watch::Sender::new(()),
             counters: Mutex::new(counters),
         }))
     }
@@ -67,28 +67,28 @@ impl Tickets {
     /// Creates, activates and erases keys when that is due. Call this repeatedly, at least a few seconds apart. A new
     /// key is used from the next call on, and other nodes must have it by then.
     pub fn turn(&self, now: Instant) {
-        if self.0.keys.write().turn(now) {
-            self.0.made_tx.send_replace(());
+        if self.0.keys.write().rotate(now) {
+            self.0.new_key_tx.send_replace(());
         }
     }
 
     /// Signals a new key of this node, which its peers must get.
     #[must_use]
     pub fn made(&self) -> watch::Receiver<()> {
-        self.0.made_tx.subscribe()
+        self.0.new_key_tx.subscribe()
     }
 
     /// The keys of this node, for an authenticated peer.
     #[must_use]
-    pub fn give(&self, now: Instant) -> Vec<Given> {
+    pub fn give(&self, now: Instant) -> Vec<ExportedKey> {
         let keys = self.0.keys.read();
-        let given = |key: &Key| Given { name: key.name, secret: key.secret.clone(), age: key.age(now) };
+        let given = |key: &Key| ExportedKey { name: key.name, secret: key.secret.clone(), age: key.age(now) };
         keys.own.iter().chain(&keys.next).map(given).collect()
     }
 
     /// Adds the keys of another node. They expire at the same age as those of this node.
-    pub fn take(&self, from: &Arc<str>, given: impl IntoIterator<Item = Given>, now: Instant) {
-        self.0.keys.write().take(from, given, now);
+    pub fn take(&self, from: &Arc<str>, given: impl IntoIterator<Item = ExportedKey>, now: Instant) {
+        self.0.keys.write().add_peer_keys(from, given, now);
     }
 
     /// All keys that decrypt tickets now, those of this node first.
@@ -103,7 +103,7 @@ impl Tickets {
         };
         let used = keys.own.last().map(|key| key.name);
         let own = keys.own.iter().chain(&keys.next).map(|key| view(key, None, used == Some(key.name)));
-        own.chain(keys.others.iter().map(|(node, key)| view(key, Some(node.clone()), false))).collect()
+        own.chain(keys.peer_keys.iter().map(|(node, key)| view(key, Some(node.clone()), false))).collect()
     }
 
     /// The ticketer of a listener for rustls. `trust` contains everything that decides which clients the listener
@@ -112,7 +112,7 @@ impl Tickets {
     pub fn of_listener(&self, trust: &[u8]) -> Arc<dyn ProducesTickets> {
         let mut profile = [0; 32];
         profile.copy_from_slice(digest(&SHA256, trust).as_ref());
-        Arc::new(Ticketer { tickets: self.clone(), profile })
+        Arc::new(Ticketer { tickets: self.clone(), trust_digest: profile })
     }
 }
 
@@ -131,7 +131,7 @@ impl fmt::Debug for Tickets {
 #[derive(Debug)]
 struct Ticketer {
     tickets: Tickets,
-    profile: Profile,
+    trust_digest: TrustDigest,
 }
 
 impl ProducesTickets for Ticketer {
@@ -139,17 +139,17 @@ impl ProducesTickets for Ticketer {
         true
     }
     fn lifetime(&self) -> u32 {
-        u32::try_from(LIFE.as_secs()).unwrap_or(u32::MAX)
+        u32::try_from(KEY_LIFETIME.as_secs()).unwrap_or(u32::MAX)
     }
     fn encrypt(&self, plain: &[u8]) -> Option<Vec<u8>> {
-        self.tickets.0.keys.read().seal(&self.profile, plain, Instant::now())
+        self.tickets.0.keys.read().seal(&self.trust_digest, plain, Instant::now())
     }
     fn decrypt(&self, cipher: &[u8]) -> Option<Vec<u8>> {
         let shared = &self.tickets.0;
-        let opened = shared.keys.read().open(&self.profile, cipher, Instant::now());
+        let opened = shared.keys.read().open(&self.trust_digest, cipher, Instant::now());
         let (session, metric) = match opened {
-            Opened::Session { session, is_others: false } => return Some(session),
-            Opened::Session { session, is_others: true } => (Some(session), Metric::TicketsOfPeers),
+            Opened::Session { session, is_from_peer: false } => return Some(session),
+            Opened::Session { session, is_from_peer: true } => (Some(session), Metric::TicketsOfPeers),
             Opened::Unknown => (None, Metric::TicketsUnknown),
             Opened::Refused => (None, Metric::TicketsRefused),
         };

@@ -1,22 +1,22 @@
 #![allow(clippy::unwrap_used)]
 
-use super::keys::{LIMIT, MAX_OF_NODE, PERIOD};
+use super::keys::{MAX_KEYS_PER_PEER, MAX_PEER_KEYS, ROTATION_INTERVAL};
 use super::*;
 
 const MINUTE: Duration = Duration::from_secs(60);
-const ANYBODY: Profile = [0; 32];
-const CERTIFIED: Profile = [1; 32];
+const NO_CLIENT_AUTH: TrustDigest = [0; 32];
+const WITH_CLIENT_AUTH: TrustDigest = [1; 32];
 
 fn seal(node: &Tickets, now: Instant) -> Vec<u8> {
-    node.0.keys.read().seal(&ANYBODY, b"session", now).unwrap()
+    node.0.keys.read().seal(&NO_CLIENT_AUTH, b"session", now).unwrap()
 }
 
 fn open(node: &Tickets, ticket: &[u8], now: Instant) -> Opened {
-    node.0.keys.read().open(&ANYBODY, ticket, now)
+    node.0.keys.read().open(&NO_CLIENT_AUTH, ticket, now)
 }
 
 fn session(is_others: bool) -> Opened {
-    Opened::Session { session: b"session".to_vec(), is_others }
+    Opened::Session { session: b"session".to_vec(), is_from_peer: is_others }
 }
 
 #[test]
@@ -41,7 +41,7 @@ fn tickets_need_the_same_client_trust() {
     b.take(&"a".into(), a.give(now), now);
     let ticket = seal(&a, now);
     for node in [&a, &b] {
-        assert_eq!(node.0.keys.read().open(&CERTIFIED, &ticket, now), Opened::Refused);
+        assert_eq!(node.0.keys.read().open(&WITH_CLIENT_AUTH, &ticket, now), Opened::Refused);
     }
 }
 
@@ -69,14 +69,14 @@ fn ticket_keys_rotate_every_six_hours() {
 fn ticket_keys_expire_everywhere() {
     let (a, b, start) = (Tickets::default(), Tickets::default(), Instant::now());
     let ticket = seal(&a, start);
-    b.take(&"a".into(), a.give(start + 3 * PERIOD / 2), start + 3 * PERIOD / 2);
-    let last = start + LIFE - MINUTE;
+    b.take(&"a".into(), a.give(start + 3 * ROTATION_INTERVAL / 2), start + 3 * ROTATION_INTERVAL / 2);
+    let last = start + KEY_LIFETIME - MINUTE;
     assert_eq!((open(&a, &ticket, last), open(&b, &ticket, last)), (session(false), session(true)));
-    let over = start + LIFE + MINUTE;
+    let over = start + KEY_LIFETIME + MINUTE;
     assert_eq!((open(&a, &ticket, over), open(&b, &ticket, over)), (Opened::Unknown, Opened::Unknown));
     b.turn(over);
     assert!(b.list(over).iter().all(|key| key.node.is_none()));
-    b.take(&"a".into(), [Given { name: [1; 16], secret: Secret::default(), age: LIFE }], over);
+    b.take(&"a".into(), [ExportedKey { name: [1; 16], secret: Secret::default(), age: KEY_LIFETIME }], over);
     assert!(b.list(over).iter().all(|key| key.node.is_none()), "one that is too old is not taken");
 }
 
@@ -92,14 +92,14 @@ fn restarted_node_keeps_earlier_keys() {
     for number in 0..100_u32 {
         let mut name = [0; 16];
         name[..4].copy_from_slice(&number.to_be_bytes());
-        b.take(&"c".into(), [Given { name, secret: Secret::default(), age: Duration::ZERO }], now);
+        b.take(&"c".into(), [ExportedKey { name, secret: Secret::default(), age: Duration::ZERO }], now);
     }
     assert_eq!(open(&b, &ticket, now), session(true));
-    assert_eq!(b.list(now).iter().filter(|key| key.node.as_deref() == Some("c")).count(), MAX_OF_NODE);
+    assert_eq!(b.list(now).iter().filter(|key| key.node.as_deref() == Some("c")).count(), MAX_KEYS_PER_PEER);
     for number in 0..100 {
         b.take(&format!("n{number}").into(), (0..20).map(|_| Tickets::default().give(now).remove(0)), now);
     }
-    assert_eq!(b.0.keys.read().others.len(), LIMIT);
+    assert_eq!(b.0.keys.read().peer_keys.len(), MAX_PEER_KEYS);
 }
 
 #[test]

@@ -1,8 +1,8 @@
 use std::fmt::Write;
 
-pub const LOG: &str = "brokerd::trace";
+pub const LOG_TARGET: &str = "brokerd::trace";
 
-const SHOWN: usize = 1024;
+const MAX_PAYLOAD_BYTES: usize = 1024;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Value {
@@ -76,7 +76,7 @@ impl Fields {
         if !self.has_payload {
             return;
         }
-        let shown = &payload[..payload.len().min(SHOWN)];
+        let shown = &payload[..payload.len().min(MAX_PAYLOAD_BYTES)];
         let text = match std::str::from_utf8(shown) {
             Ok(text) => Some(text),
             // The cut is within a character.
@@ -108,6 +108,6 @@ impl Fields {
                 Value::Flag(_) => write!(said, " {name}"),
             };
         }
-        tracing::info!(target: LOG, client, "{said}");
+        tracing::info!(target: LOG_TARGET, client, "{said}");
     }
 }

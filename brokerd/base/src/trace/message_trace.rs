@@ -13,20 +13,20 @@ use super::sent::user_property;
 use crate::time::wall_nanos;
 
 /// The limit for spans that wait for export.
-const WAITING: usize = 4_096;
+const MAX_PENDING: usize = 4_096;
 /// The limit for a text in a span, because clients choose topics and client ids.
-const TEXT: usize = 1_024;
+const MAX_TEXT_BYTES: usize = 1_024;
 
 #[derive(Debug)]
-pub struct Ways {
+pub struct MessageTraces {
     /// One in this many messages is sampled.
     one_in: NonZeroU64,
-    steps: Mutex<Vec<Step>>,
+    spans: Mutex<Vec<MessageSpan>>,
     dropped: AtomicU64,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum What {
+pub enum SpanOperation {
     /// A client's message arrived, and its receivers were looked up.
     Receive,
     /// The message was passed to the link to another node.
@@ -36,8 +36,8 @@ pub enum What {
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Step {
-    pub what: What,
+pub struct MessageSpan {
+    pub what: SpanOperation,
     /// The trace id.
     pub trace: u128,
     pub span: u64,
@@ -50,47 +50,48 @@ pub struct Step {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Way {
+pub struct MessageTrace {
     id: MessageId,
     trace: u128,
     /// The id of the publisher's own span.
-    publisher: u64,
+    publisher_span: u64,
 }
 
-impl Ways {
+impl MessageTraces {
     /// Samples one message in `one_in`, and those that their publisher samples.
     #[must_use]
     pub const fn new(one_in: NonZeroU64) -> Self {
-        Self { one_in, steps: Mutex::new(Vec::new()), dropped: AtomicU64::new(0) }
+        Self { one_in, spans: Mutex::new(Vec::new()), dropped: AtomicU64::new(0) }
     }
 
     /// The trace of a message, if it is sampled. All nodes make the same decision. A publisher that traces its messages
     /// samples them itself.
     #[must_use]
-    pub fn of(&self, message: &Message) -> Option<Way> {
+    pub fn of(&self, message: &Message) -> Option<MessageTrace> {
         let id = message.id;
         if id.sequence == 0 {
             return None; // from this node itself, such as those below $SYS
         }
-        if let Some((trace, publisher, is_chosen)) = user_property(message.properties(), "traceparent").and_then(parent)
+        if let Some((trace, publisher, is_chosen)) =
+            user_property(message.properties(), "traceparent").and_then(parse_traceparent)
         {
-            return is_chosen.then_some(Way { id, trace, publisher });
+            return is_chosen.then_some(MessageTrace { id, trace, publisher_span: publisher });
         }
         let high = mix(id.origin ^ mix(u64::from(id.worker)));
         let low = mix(high ^ id.sequence);
         let trace = u128::from(high) << 64 | u128::from(low);
-        low.is_multiple_of(self.one_in.get()).then_some(Way { id, trace, publisher: 0 })
+        low.is_multiple_of(self.one_in.get()).then_some(MessageTrace { id, trace, publisher_span: 0 })
     }
 
     /// Buffers a span for export, unless the buffer is full.
-    pub fn push(&self, mut step: Step) {
+    pub fn push(&self, mut step: MessageSpan) {
         for (_, value) in &mut step.fields {
             if let Value::Text(text) = value {
-                text.truncate(text.floor_char_boundary(TEXT));
+                text.truncate(text.floor_char_boundary(MAX_TEXT_BYTES));
             }
         }
-        let mut steps = self.steps.lock();
-        if steps.len() < WAITING {
+        let mut steps = self.spans.lock();
+        if steps.len() < MAX_PENDING {
             steps.push(step);
         } else {
             self.lost(1);
@@ -106,37 +107,44 @@ impl Ways {
         self.dropped.load(Ordering::Relaxed)
     }
 
-    pub fn take(&self) -> Vec<Step> {
-        std::mem::take(&mut self.steps.lock())
+    pub fn take(&self) -> Vec<MessageSpan> {
+        std::mem::take(&mut self.spans.lock())
     }
 }
 
-impl Way {
+impl MessageTrace {
     #[must_use]
-    pub fn received(&self, begun: u64, fields: Vec<(&'static str, Value)>) -> Step {
-        self.step(What::Receive, self.span(""), self.publisher, begun, fields)
+    pub fn received(&self, begun: u64, fields: Vec<(&'static str, Value)>) -> MessageSpan {
+        self.build_span(SpanOperation::Receive, self.span_id(""), self.publisher_span, begun, fields)
     }
 
     #[must_use]
-    pub fn forwarded(&self, begun: u64, node: &str, fields: Vec<(&'static str, Value)>) -> Step {
-        self.step(What::Forward, self.span(node), self.span(""), begun, fields)
+    pub fn forwarded(&self, begun: u64, node: &str, fields: Vec<(&'static str, Value)>) -> MessageSpan {
+        self.build_span(SpanOperation::Forward, self.span_id(node), self.span_id(""), begun, fields)
     }
 
     /// The message was passed to sessions of this node, whose identity and name are `origin` and `node`.
     #[must_use]
-    pub fn delivered(&self, begun: u64, origin: u64, node: &str, fields: Vec<(&'static str, Value)>) -> Step {
-        let parent = self.span(if self.id.origin == origin { "" } else { node });
-        self.step(What::Deliver, mix(parent ^ mix(origin) ^ begun), parent, begun, fields)
+    pub fn delivered(&self, begun: u64, origin: u64, node: &str, fields: Vec<(&'static str, Value)>) -> MessageSpan {
+        let parent = self.span_id(if self.id.origin == origin { "" } else { node });
+        self.build_span(SpanOperation::Deliver, mix(parent ^ mix(origin) ^ begun), parent, begun, fields)
     }
 
-    fn step(&self, what: What, span: u64, parent: u64, begun: u64, fields: Vec<(&'static str, Value)>) -> Step {
+    fn build_span(
+        &self,
+        what: SpanOperation,
+        span: u64,
+        parent: u64,
+        begun: u64,
+        fields: Vec<(&'static str, Value)>,
+    ) -> MessageSpan {
         // The wall clock may have been set back.
-        Step { what, trace: self.trace, span, parent, begun, ended: wall_nanos().max(begun), fields }
+        MessageSpan { what, trace: self.trace, span, parent, begun, ended: wall_nanos().max(begun), fields }
     }
 
     /// The id of the span by which the message arrived at a node. `node` is empty for the node that got the message
     /// from its client.
-    fn span(&self, node: &str) -> u64 {
+    fn span_id(&self, node: &str) -> u64 {
         let own = mix(self.id.origin ^ mix(u64::from(self.id.worker) ^ mix(self.id.sequence)));
         node.bytes().fold(own, |hash, byte| mix(hash ^ u64::from(byte)))
     }
@@ -152,7 +160,7 @@ const fn mix(number: u64) -> u64 {
 
 /// Parses `VERSION-TRACE-PARENT-FLAGS` of the W3C Trace Context. Returns the trace id, the publisher's span id, and the
 /// sampled flag.
-fn parent(text: &str) -> Option<(u128, u64, bool)> {
+fn parse_traceparent(text: &str) -> Option<(u128, u64, bool)> {
     let digits = |from: usize, to: usize| {
         text.get(from..to).filter(|part| part.bytes().all(|byte| matches!(byte, b'0'..=b'9' | b'a'..=b'f')))
     };
@@ -170,7 +178,7 @@ mod tests {
     #![allow(clippy::unwrap_used)]
     use super::*;
 
-    const PARENT: &str = "00-0af7651916cd43dd8448eb211c80319c-b7ad6b7169203331-01";
+    const TRACEPARENT: &str = "00-0af7651916cd43dd8448eb211c80319c-b7ad6b7169203331-01";
 
     fn message(sequence: u64, traceparent: Option<&str>) -> Message {
         let text = |text: &str| [&u16::try_from(text.len()).unwrap().to_be_bytes(), text.as_bytes()].concat();
@@ -182,8 +190,9 @@ mod tests {
     }
 
     #[test]
-    fn one_message_in_so_many_is_chosen_and_the_same_on_every_node() {
-        let nodes = [Ways::new(NonZeroU64::new(10).unwrap()), Ways::new(NonZeroU64::new(10).unwrap())];
+    fn sampling_is_the_same_on_every_node() {
+        let nodes =
+            [MessageTraces::new(NonZeroU64::new(10).unwrap()), MessageTraces::new(NonZeroU64::new(10).unwrap())];
         let [here, there] = nodes.map(|message_traces| {
             (1..=10_000).filter_map(|at| message_traces.of(&message(at, None))).collect::<Vec<_>>()
         });
@@ -192,8 +201,8 @@ mod tests {
     }
 
     #[test]
-    fn steps_on_several_nodes_are_one_way() {
-        let message_trace = Ways::new(NonZeroU64::MIN).of(&message(1, None)).unwrap();
+    fn spans_on_several_nodes_form_one_trace() {
+        let message_trace = MessageTraces::new(NonZeroU64::MIN).of(&message(1, None)).unwrap();
         let (received, forwarded) = (message_trace.received(1, vec![]), message_trace.forwarded(2, "n2", vec![]));
         let (here, there) = (message_trace.delivered(3, 7, "n1", vec![]), message_trace.delivered(3, 8, "n2", vec![]));
         assert_eq!((received.parent, forwarded.parent, here.parent), (0, received.span, received.span));
@@ -204,30 +213,37 @@ mod tests {
     }
 
     #[test]
-    fn a_publisher_that_traces_is_the_parent_and_chooses() {
-        let message_traces = Ways::new(NonZeroU64::MAX);
-        let step = message_traces.of(&message(1, Some(PARENT))).unwrap().received(1, vec![]);
+    fn traceparent_sets_parent_and_sampling() {
+        let message_traces = MessageTraces::new(NonZeroU64::MAX);
+        let step = message_traces.of(&message(1, Some(TRACEPARENT))).unwrap().received(1, vec![]);
         assert_eq!((step.trace, step.parent), (0x0af7_6519_16cd_43dd_8448_eb21_1c80_319c, 0xb7ad_6b71_6920_3331));
-        let all = Ways::new(NonZeroU64::MIN);
-        assert_eq!(all.of(&message(1, Some(&PARENT.replace("-01", "-00")))), None, "it is not recorded there");
-        for junk in
-            ["", "00", &PARENT[..54], &PARENT.replace('b', "B"), &PARENT.replace("0af7", "é7"), &format!("{PARENT}-x")]
-        {
-            assert_eq!(parent(junk), None, "{junk}");
+        let all = MessageTraces::new(NonZeroU64::MIN);
+        assert_eq!(all.of(&message(1, Some(&TRACEPARENT.replace("-01", "-00")))), None, "it is not recorded there");
+        for junk in [
+            "",
+            "00",
+            &TRACEPARENT[..54],
+            &TRACEPARENT.replace('b', "B"),
+            &TRACEPARENT.replace("0af7", "é7"),
+            &format!("{TRACEPARENT}-x"),
+        ] {
+            assert_eq!(parse_traceparent(junk), None, "{junk}");
             assert!(all.of(&message(1, Some(junk))).is_some(), "junk is no parent");
         }
-        assert!(parent(&format!("01{}-later", &PARENT[2..])).is_some());
+        assert!(parse_traceparent(&format!("01{}-later", &TRACEPARENT[2..])).is_some());
     }
 
     #[test]
-    fn steps_that_nobody_takes_fill_no_memory() {
-        let (message_traces, message) = (Ways::new(NonZeroU64::MIN), message(1, None));
+    fn span_buffer_is_bounded() {
+        let (message_traces, message) = (MessageTraces::new(NonZeroU64::MIN), message(1, None));
         let message_trace = message_traces.of(&message).unwrap();
         let long = || vec![("topic", Value::Text("é".repeat(60_000)))];
-        (0..WAITING + 3).for_each(|_| message_traces.push(message_trace.received(1, long())));
+        (0..MAX_PENDING + 3).for_each(|_| message_traces.push(message_trace.received(1, long())));
         assert_eq!(message_traces.dropped(), 3);
         let taken = message_traces.take();
-        assert!(taken.iter().all(|step| matches!(&step.fields[0].1, Value::Text(text) if text.len() == TEXT)));
+        assert!(
+            taken.iter().all(|step| matches!(&step.fields[0].1, Value::Text(text) if text.len() == MAX_TEXT_BYTES))
+        );
         message_traces.push(message_trace.received(1, vec![]));
         assert_eq!((message_traces.take().len(), message_traces.dropped()), (1, 3), "there is room again");
     }

@@ -1,8 +1,8 @@
 //! Traces one client, user, topic or address, line by line, on request. Tracing never delays the traced work: lines
 //! that nobody reads in time are lost, and counted. Passwords are never shown.
 
+mod buffer;
 mod fields;
-mod kept;
 mod message_trace;
 mod received;
 pub mod sampler;
@@ -15,31 +15,31 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-pub use fields::{Fields, LOG, Line, Value};
-pub use kept::{Page, Trace};
-pub use message_trace::{Step, Way, Ways, What};
+pub use buffer::{Page, Trace};
+pub use fields::{Fields, LOG_TARGET, Line, Value};
+pub use message_trace::{MessageSpan, MessageTrace, MessageTraces, SpanOperation};
 use mqtt::MessageId;
 use parking_lot::RwLock;
-pub use received::{connect, ended, received};
-pub use sent::{Sent, sent};
+pub use received::{describe_connect, describe_packet, disconnect_reason};
+pub use sent::{Sent, for_each_sent};
 pub use subject::Subject;
 use tokio::time::Instant;
 
 /// Includes ended traces.
-const LIMIT: usize = 32;
+const MAX_TRACES: usize = 32;
 /// How long the lines of an ended trace are kept.
-const AFTERWARDS: Duration = Duration::from_secs(3600);
+const RETENTION: Duration = Duration::from_secs(3600);
 
 #[derive(Default)]
 pub struct Traces {
-    are_on: AtomicBool,
-    round: AtomicU64,
+    is_active: AtomicBool,
+    generation: AtomicU64,
     all: RwLock<Vec<Arc<Trace>>>,
-    message_traces: OnceLock<Arc<Ways>>,
+    message_traces: OnceLock<Arc<MessageTraces>>,
 }
 
 #[derive(Clone, Copy, Debug, Default)]
-pub struct About<'a> {
+pub struct EventContext<'a> {
     pub client: Option<&'a str>,
     pub user: Option<&'a str>,
     pub ip: Option<IpAddr>,
@@ -48,7 +48,7 @@ pub struct About<'a> {
 }
 
 #[derive(Clone, Debug)]
-pub struct Wanted {
+pub struct TraceOptions {
     pub name: String,
     pub subject: Subject,
     pub has_payload: bool,
@@ -74,38 +74,38 @@ impl Traces {
     #[inline]
     #[must_use]
     pub fn are_on(&self) -> bool {
-        self.are_on.load(Ordering::Relaxed)
+        self.is_active.load(Ordering::Relaxed)
     }
 
     /// Records the whole path of one message in `one_in`. Call this before there are messages.
     pub fn note_ways(&self, one_in: NonZeroU64) {
-        let _ = self.message_traces.set(Arc::new(Ways::new(one_in))); // this is called once
+        let _ = self.message_traces.set(Arc::new(MessageTraces::new(one_in))); // this is called once
     }
 
     /// The recorded paths; `None` if they are off.
     #[must_use]
-    pub fn ways(&self) -> Option<&Arc<Ways>> {
+    pub fn ways(&self) -> Option<&Arc<MessageTraces>> {
         self.message_traces.get()
     }
 
     /// Increases when a trace starts while none was running.
     #[must_use]
     pub fn round(&self) -> u64 {
-        self.round.load(Ordering::Relaxed)
+        self.generation.load(Ordering::Relaxed)
     }
 
     #[must_use]
-    pub fn concern(&self, about: &About<'_>) -> bool {
+    pub fn concern(&self, about: &EventContext<'_>) -> bool {
         self.all.read().iter().any(|trace| trace.concerns(about))
     }
 
-    pub fn concern_any<'a>(&self, mut clients: impl Iterator<Item = About<'a>>) -> bool {
+    pub fn concern_any<'a>(&self, mut clients: impl Iterator<Item = EventContext<'a>>) -> bool {
         let all = self.all.read();
         let is_about_clients = |trace: &Arc<Trace>| !matches!(trace.subject(), Subject::Topic(_)) && trace.is_running();
         all.iter().any(is_about_clients) && clients.any(|about| all.iter().any(|trace| trace.concerns(&about)))
     }
 
-    pub fn tell(&self, about: &About<'_>, event: &'static str, fill: impl Fn(&mut Fields)) {
+    pub fn tell(&self, about: &EventContext<'_>, event: &'static str, fill: impl Fn(&mut Fields)) {
         let now = Instant::now();
         let mut is_over = false;
         for trace in &*self.all.read() {
@@ -121,32 +121,33 @@ impl Traces {
             }
         }
         if is_over {
-            self.settle();
+            self.expire();
         }
     }
 
     /// From now on, these traces get all events of the message on this node.
-    pub fn follow(&self, about: &About<'_>, message: MessageId) {
+    pub fn follow(&self, about: &EventContext<'_>, message: MessageId) {
         self.all.read().iter().filter(|trace| trace.concerns(about)).for_each(|trace| trace.follow(message));
     }
 
     /// Starts a trace, unless there is already one with this name. Fails if there are too many.
-    pub fn start(&self, wanted: Wanted) -> Result<Arc<Trace>, String> {
-        self.settle();
+    pub fn start(&self, wanted: TraceOptions) -> Result<Arc<Trace>, String> {
+        self.expire();
         let mut all = self.all.write();
         if let Some(known) = all.iter().find(|trace| trace.name() == wanted.name) {
             return Ok(known.clone());
         }
-        if all.len() >= LIMIT {
+        if all.len() >= MAX_TRACES {
             let oldest = all.iter().position(|trace| !trace.is_running());
-            let too_many = || format!("{LIMIT} traces are running on this node: stop one (`brokerctl trace list`)");
+            let too_many =
+                || format!("{MAX_TRACES} traces are running on this node: stop one (`brokerctl trace list`)");
             all.remove(oldest.ok_or_else(too_many)?);
         }
         let trace = Arc::new(Trace::new(wanted));
         all.push(trace.clone());
         if !self.are_on() {
-            self.round.fetch_add(1, Ordering::Relaxed);
-            self.are_on.store(true, Ordering::Relaxed);
+            self.generation.fetch_add(1, Ordering::Relaxed);
+            self.is_active.store(true, Ordering::Relaxed);
         }
         Ok(trace)
     }
@@ -163,24 +164,24 @@ impl Traces {
         if is_forgotten {
             self.all.write().retain(|one| one.name() != name);
         }
-        self.settle();
+        self.expire();
         Some(trace)
     }
 
     /// The oldest first.
     #[must_use]
     pub fn list(&self) -> Vec<Arc<Trace>> {
-        self.settle();
+        self.expire();
         self.all.read().clone()
     }
 
     /// Ends the traces whose time is over, and deletes those that ended long ago.
-    fn settle(&self) {
+    fn expire(&self) {
         let now = Instant::now();
         let mut all = self.all.write();
         all.iter().filter(|trace| trace.is_over(now)).for_each(|trace| trace.end());
-        all.retain(|trace| trace.ended().is_none_or(|at| now.saturating_duration_since(at) < AFTERWARDS));
-        self.are_on.store(all.iter().any(|trace| trace.is_running()), Ordering::Relaxed);
+        all.retain(|trace| trace.ended().is_none_or(|at| now.saturating_duration_since(at) < RETENTION));
+        self.is_active.store(all.iter().any(|trace| trace.is_running()), Ordering::Relaxed);
     }
 }
 

@@ -5,9 +5,9 @@ use mqtt::{ReasonCode, Version};
 
 use super::Fields;
 
-pub fn connect(connect: &Connect<'_>, fields: &mut Fields) {
+pub fn describe_connect(connect: &Connect<'_>, fields: &mut Fields) {
     fields.text("packet", "CONNECT");
-    fields.text("version", version(connect.version));
+    fields.text("version", version_text(connect.version));
     fields.text_if("user", connect.username);
     fields.flag("password", connect.password.is_some()); // only whether there is one
     fields.flag("clean_start", connect.clean_start);
@@ -26,7 +26,7 @@ pub fn connect(connect: &Connect<'_>, fields: &mut Fields) {
     }
 }
 
-pub(super) const fn version(version: Version) -> &'static str {
+pub(super) const fn version_text(version: Version) -> &'static str {
     match version {
         Version::V31 => "3.1",
         Version::V311 => "3.1.1",
@@ -34,27 +34,27 @@ pub(super) const fn version(version: Version) -> &'static str {
     }
 }
 
-pub fn received(packet: &Packet<'_>, fields: &mut Fields) {
+pub fn describe_packet(packet: &Packet<'_>, fields: &mut Fields) {
     match packet {
-        Packet::Connect(again) => connect(again, fields),
-        Packet::Publish(one) => publish(one, fields),
-        Packet::Ack(one) => ack(one, fields),
+        Packet::Connect(again) => describe_connect(again, fields),
+        Packet::Publish(one) => describe_publish(one, fields),
+        Packet::Ack(one) => describe_ack(one, fields),
         Packet::Subscribe(subscribe) => {
             fields.text("packet", "SUBSCRIBE");
             fields.number("id", subscribe.packet_id.get());
             let filters = subscribe.filters().map(|one| format!("{} (qos {})", one.filter, one.options.qos as u8));
-            fields.text("filters", some(filters));
+            fields.text("filters", summarize(filters));
             fields.number_if("subscription_id", subscribe.subscription_id);
         }
         Packet::Unsubscribe(unsubscribe) => {
             fields.text("packet", "UNSUBSCRIBE");
             fields.number("id", unsubscribe.packet_id.get());
-            fields.text("filters", some(unsubscribe.filters().map(str::to_owned)));
+            fields.text("filters", summarize(unsubscribe.filters().map(str::to_owned)));
         }
         Packet::PingReq => fields.text("packet", "PINGREQ"),
         Packet::Disconnect(disconnect) => {
             fields.text("packet", "DISCONNECT");
-            fields.text("reason", ended(disconnect.reason));
+            fields.text("reason", disconnect_reason(disconnect.reason));
             fields.number_if("session_expiry", disconnect.session_expiry);
         }
         Packet::Auth(auth) => {
@@ -67,7 +67,7 @@ pub fn received(packet: &Packet<'_>, fields: &mut Fields) {
 
 /// The text for the reason of a DISCONNECT, where 0 has another meaning than elsewhere.
 #[must_use]
-pub const fn ended(reason: ReasonCode) -> &'static str {
+pub const fn disconnect_reason(reason: ReasonCode) -> &'static str {
     match reason {
         ReasonCode::Success => "normal disconnection",
         other => other.text(),
@@ -75,11 +75,11 @@ pub const fn ended(reason: ReasonCode) -> &'static str {
 }
 
 /// The first items of a list, which may have many thousands, and the number of the others.
-pub(super) fn some(all: impl Iterator<Item = String>) -> String {
-    const SHOWN: usize = 16;
+pub(super) fn summarize(all: impl Iterator<Item = String>) -> String {
+    const MAX_ITEMS: usize = 16;
     let (mut text, mut more) = (String::new(), 0);
     for (at, one) in all.enumerate() {
-        if at < SHOWN {
+        if at < MAX_ITEMS {
             text += if at == 0 { "" } else { ", " };
             text += &one;
         } else {
@@ -89,7 +89,7 @@ pub(super) fn some(all: impl Iterator<Item = String>) -> String {
     if more == 0 { text } else { format!("{text} and {more} more") }
 }
 
-fn publish(publish: &Publish<'_>, fields: &mut Fields) {
+fn describe_publish(publish: &Publish<'_>, fields: &mut Fields) {
     fields.text("packet", "PUBLISH");
     fields.text_if("topic", Some(publish.topic).filter(|topic| !topic.is_empty()));
     fields.number_if("topic_alias", publish.topic_alias);
@@ -101,7 +101,7 @@ fn publish(publish: &Publish<'_>, fields: &mut Fields) {
     fields.payload(publish.payload);
 }
 
-fn ack(ack: &Ack<'_>, fields: &mut Fields) {
+fn describe_ack(ack: &Ack<'_>, fields: &mut Fields) {
     let name = match ack.kind {
         AckKind::PubAck => "PUBACK",
         AckKind::PubRec => "PUBREC",

@@ -9,11 +9,11 @@ pub const MAX_WATCHES: usize = 8;
 pub const MAX_PAYLOAD: usize = 2048;
 /// Limits for the topics between two reads, and for the bytes of each.
 const MAX_TOPICS: usize = 1000;
-const MAX_TOPIC: usize = 1024;
+const MAX_TOPIC_LEN: usize = 1024;
 /// After this many samples, the sampling rate is halved. The work thus grows with the logarithm of the load.
 const SAMPLES_PER_STRIDE: u32 = 4096;
 /// A watch ends after this time without a read.
-const UNREAD: u64 = 6000;
+const IDLE_TIMEOUT_MS: u64 = 6000;
 
 #[derive(Default)]
 pub struct Sampler {
@@ -97,7 +97,7 @@ impl Sampler {
 
     /// Ends the watches that nobody reads.
     pub fn expire(&mut self, now: Time) {
-        self.watches.retain(|watch| now.since(watch.since) < UNREAD);
+        self.watches.retain(|watch| now.since(watch.since) < IDLE_TIMEOUT_MS);
     }
 }
 
@@ -133,7 +133,7 @@ impl Watch {
             (new.messages, new.payload) = (known.messages + weight, std::mem::take(&mut known.payload));
             shown.clone_into(&mut new.payload);
             *known = new;
-        } else if topics.len() < MAX_TOPICS && name.len() <= MAX_TOPIC {
+        } else if topics.len() < MAX_TOPICS && name.len() <= MAX_TOPIC_LEN {
             topics.insert(name.into(), Sample { payload: shown.to_vec(), ..new });
         } else {
             self.samples.omitted += weight;
@@ -158,7 +158,7 @@ mod tests {
     #![allow(clippy::unwrap_used)]
     use super::*;
 
-    fn watched(filter: &str, messages: impl IntoIterator<Item = (String, Vec<u8>)>) -> Samples {
+    fn sample(filter: &str, messages: impl IntoIterator<Item = (String, Vec<u8>)>) -> Samples {
         let mut sampler = Sampler::default();
         sampler.read(1, filter, Time(0)).unwrap();
         for (topic, payload) in messages {
@@ -174,29 +174,29 @@ mod tests {
     #[test]
     fn few_messages_are_counted_exactly() {
         let messages = [("a", "1"), ("a/b", "2"), ("ab", "3"), ("a/b", "4")];
-        let samples = watched("a/#", messages.map(|(topic, payload)| (topic.into(), payload.into())));
+        let samples = sample("a/#", messages.map(|(topic, payload)| (topic.into(), payload.into())));
         let of = |topic: &str| (samples.topics[topic].messages, &*samples.topics[topic].payload);
         assert_eq!((of("a"), of("a/b")), ((1, &b"1"[..]), (2, &b"4"[..])));
         assert_eq!((samples.topics.len(), samples.is_estimate, samples.millis), (2, false, 1000));
     }
 
     #[test]
-    fn publishers_that_take_turns_get_fair_estimates() {
-        let samples = watched("#", (0..400_000).map(|number| empty(number % 4)));
+    fn alternating_publishers_get_fair_estimates() {
+        let samples = sample("#", (0..400_000).map(|number| empty(number % 4)));
         assert!(samples.is_estimate && samples.topics.len() == 4);
         assert!(samples.topics.values().all(|sample| sample.messages.abs_diff(100_000) < 10_000), "{samples:?}");
     }
 
     #[test]
     fn flood_of_other_topics_does_not_hide_a_rare_one() {
-        let samples = watched("rare/+", (0..100_000).map(|_| empty("flood")).chain([empty("rare/1")]));
+        let samples = sample("rare/+", (0..100_000).map(|_| empty("flood")).chain([empty("rare/1")]));
         assert_eq!((samples.topics["rare/1"].messages, samples.is_estimate), (1, false));
     }
 
     #[test]
     fn topics_and_payloads_are_bounded() {
-        let large = [empty("t".repeat(MAX_TOPIC + 1)), ("large".into(), vec![7; 5000])];
-        let samples = watched("#", large.into_iter().chain((0..MAX_TOPICS + 4).map(empty)));
+        let large = [empty("t".repeat(MAX_TOPIC_LEN + 1)), ("large".into(), vec![7; 5000])];
+        let samples = sample("#", large.into_iter().chain((0..MAX_TOPICS + 4).map(empty)));
         assert_eq!((samples.topics.len(), samples.omitted), (MAX_TOPICS, 1 + 5));
         assert_eq!((samples.topics["large"].payload.len(), samples.topics["large"].size), (MAX_PAYLOAD, 5000));
     }
@@ -207,7 +207,7 @@ mod tests {
         (0..MAX_WATCHES as u64).for_each(|id| drop(sampler.read(id, "#", Time(0)).unwrap()));
         assert_eq!(sampler.read(99, "#", Time(1)).err(), Some(TooManyWatches));
         assert!(sampler.read(0, "#", Time(1)).is_ok(), "a known watch goes on");
-        sampler.expire(Time(UNREAD));
+        sampler.expire(Time(IDLE_TIMEOUT_MS));
         assert!(sampler.is_on());
         sampler.end(0);
         assert!(!sampler.is_on());

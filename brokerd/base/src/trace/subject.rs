@@ -1,6 +1,6 @@
 use brokerd_config::Network;
 
-use super::About;
+use super::EventContext;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Subject {
@@ -48,7 +48,7 @@ impl Subject {
         }
     }
 
-    pub(super) fn is_of(&self, about: &About<'_>) -> bool {
+    pub(super) fn matches(&self, about: &EventContext<'_>) -> bool {
         match self {
             Self::Client(client) => about.client == Some(client),
             Self::User(user) => about.user == Some(user),

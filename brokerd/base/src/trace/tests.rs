@@ -6,17 +6,17 @@ use mqtt::{PacketId, Qos, ReasonCode, Version};
 
 use super::*;
 
-fn wanted(name: &str, subject: Subject) -> Wanted {
+fn options(name: &str, subject: Subject) -> TraceOptions {
     let lasts = Duration::from_secs(600);
-    Wanted { name: name.into(), subject, has_payload: false, lasts, lines: 1_000_000, unread: None, log: None }
+    TraceOptions { name: name.into(), subject, has_payload: false, lasts, lines: 1_000_000, unread: None, log: None }
 }
 
 fn client(id: &str) -> Subject {
     Subject::parse("client", id).unwrap()
 }
 
-fn of(client: &str) -> About<'_> {
-    About { client: Some(client), ..About::default() }
+fn context(client: &str) -> EventContext<'_> {
+    EventContext { client: Some(client), ..EventContext::default() }
 }
 
 fn numbers(page: &Page) -> Vec<u64> {
@@ -28,15 +28,15 @@ fn numbers(page: &Page) -> Vec<u64> {
 }
 
 #[test]
-fn a_trace_is_told_of_whom_it_is_about_and_of_nobody_else() {
+fn subject_matches_only_its_events() {
     let ip = "10.1.2.3".parse().ok();
-    let all = About { client: Some("c"), user: Some("u"), ip, topic: Some("a/b"), ..About::default() };
+    let all = EventContext { client: Some("c"), user: Some("u"), ip, topic: Some("a/b"), ..EventContext::default() };
     for (kind, value) in [("client", "c"), ("user", "u"), ("topic", "a/+"), ("address", "10.0.0.0/8")] {
-        assert!(Subject::parse(kind, value).unwrap().is_of(&all), "{kind} {value}");
+        assert!(Subject::parse(kind, value).unwrap().matches(&all), "{kind} {value}");
     }
     for (kind, value) in [("client", "u"), ("user", "c"), ("topic", "b/#"), ("address", "10.1.2.4")] {
-        assert!(!Subject::parse(kind, value).unwrap().is_of(&all), "{kind} {value}");
-        assert!(!Subject::parse(kind, value).unwrap().is_of(&About::default()), "{kind} {value}");
+        assert!(!Subject::parse(kind, value).unwrap().matches(&all), "{kind} {value}");
+        assert!(!Subject::parse(kind, value).unwrap().matches(&EventContext::default()), "{kind} {value}");
     }
     for (kind, value) in
         [("client", ""), ("topic", "a/#/b"), ("topic", "$share/g/a"), ("address", "here"), ("rule", "x")]
@@ -46,27 +46,27 @@ fn a_trace_is_told_of_whom_it_is_about_and_of_nobody_else() {
 }
 
 #[test]
-fn nobody_asks_further_once_the_last_trace_is_over() {
+fn tracing_turns_off_after_last_trace() {
     let traces = Traces::default();
     assert!(!traces.are_on());
-    traces.start(Wanted { lines: 2, ..wanted("short", client("c")) }).unwrap();
+    traces.start(TraceOptions { lines: 2, ..options("short", client("c")) }).unwrap();
     for number in 0..3_u64 {
         assert_eq!(traces.are_on(), number < 2, "after {number} lines");
-        traces.tell(&of("c"), "sent", |fields| fields.number("number", number));
+        traces.tell(&context("c"), "sent", |fields| fields.number("number", number));
     }
     assert_eq!(numbers(&traces.find("short").unwrap().read(0)), [0, 1], "its lines stay");
-    let at_once = Wanted { unread: Some(Duration::ZERO), ..wanted("unread", client("c")) };
+    let at_once = TraceOptions { unread: Some(Duration::ZERO), ..options("unread", client("c")) };
     traces.start(at_once).unwrap();
-    traces.tell(&of("another"), "sent", |_| ());
+    traces.tell(&context("another"), "sent", |_| ());
     assert!(!traces.are_on(), "nobody reads it");
 }
 
 #[test]
-fn who_reads_too_late_is_told_how_many_lines_are_lost() {
+fn late_reader_gets_count_of_lost_lines() {
     let traces = Traces::default();
-    let trace = traces.start(wanted("long", client("c"))).unwrap();
+    let trace = traces.start(options("long", client("c"))).unwrap();
     let tell = |number: u64| {
-        traces.tell(&of("c"), "sent", |fields| {
+        traces.tell(&context("c"), "sent", |fields| {
             fields.text("padding", "x".repeat(1000));
             fields.number("number", number);
         });
@@ -91,36 +91,36 @@ fn who_reads_too_late_is_told_how_many_lines_are_lost() {
 }
 
 #[test]
-fn traces_are_bounded_and_one_that_has_ended_makes_room() {
+fn ended_trace_is_evicted_at_limit() {
     let traces = Traces::default();
-    for number in 0..LIMIT {
-        traces.start(wanted(&number.to_string(), client("c"))).unwrap();
+    for number in 0..MAX_TRACES {
+        traces.start(options(&number.to_string(), client("c"))).unwrap();
     }
-    assert!(traces.start(wanted("more", client("c"))).is_err());
-    assert!(traces.start(wanted("3", client("c"))).is_ok(), "it is there");
+    assert!(traces.start(options("more", client("c"))).is_err());
+    assert!(traces.start(options("3", client("c"))).is_ok(), "it is there");
     traces.stop("3", false).unwrap();
-    traces.start(wanted("more", client("c"))).unwrap();
+    traces.start(options("more", client("c"))).unwrap();
     assert!(traces.find("3").is_none() && traces.find("0").is_some());
 }
 
 #[test]
 fn message_trace_omits_other_clients() {
     let traces = Traces::default();
-    let trace = traces.start(wanted("c", client("c"))).unwrap();
+    let trace = traces.start(options("c", client("c"))).unwrap();
     let message = MessageId { origin: 1, worker: 2, sequence: 3 };
-    let about = About { message, ..About::default() };
+    let about = EventContext { message, ..EventContext::default() };
     traces.tell(&about, "delivered", |_| ());
-    traces.follow(&of("another"), message);
+    traces.follow(&context("another"), message);
     traces.tell(&about, "delivered", |_| ());
     assert!(trace.read(0).lines.is_empty());
-    traces.follow(&of("c"), message);
+    traces.follow(&context("c"), message);
     traces.tell(&about, "delivered", |_| ());
     assert_eq!(trace.read(0).lines.len(), 1);
 }
 
 fn described(version: Version, bytes: &[u8], apart: Option<(usize, &[u8])>) -> Vec<String> {
     let mut shown = Vec::new();
-    sent(version, bytes, apart, |packet| {
+    for_each_sent(version, bytes, apart, |packet| {
         let mut fields = Fields::new(true);
         packet.describe(&mut fields, |alias| Some(format!("behind {alias}")));
         let words = fields.into_list().into_iter().map(|(name, value)| match value {
@@ -147,7 +147,7 @@ const PUBLISH: PublishOut<'_> = PublishOut {
 };
 
 #[test]
-fn what_this_node_writes_is_read_back() {
+fn sent_packets_are_described() {
     for version in [Version::V311, Version::V5] {
         let is_v5 = version == Version::V5;
         let (mut wire, to, id) = (Vec::new(), Recipient::of(version), PacketId::new(7).unwrap());

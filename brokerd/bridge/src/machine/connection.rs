@@ -3,7 +3,7 @@
 use mqtt::Time;
 
 use super::{Backlog, Machine, Queue, QueueLength, RemoteBacklog, Target};
-use crate::timers::{self, FIRST_PAUSE, MAX_FLAPPING_PAUSE, MAX_PAUSE, MAX_RETRY_AFTER, STABLE};
+use crate::timers::{self, FIRST_PAUSE, MAX_FLAPPING_PAUSE, MAX_PAUSE, MAX_RETRY_AFTER, STABLE_AFTER};
 use crate::{Action, Failure, Kind, LocalTerms, Note, Terms, WINDOW};
 
 /// How often the timeout doubles while nothing is accepted. A proxy with a large buffer hides the progress of a slow line.
@@ -19,19 +19,19 @@ pub(super) struct Attempts {
     /// Backoff pauses since the last stable connection.
     pauses: u32,
     /// Connections that a message may have closed, since the last rejection.
-    pub(super) suspicious: u32,
+    pub(super) suspicious_closes: u32,
     pub(super) timeouts: u32,
     has_failed_greeting: bool,
     /// Whether the target has reported no session, and the bridge has not acted on that yet.
     has_lost_session: bool,
     /// Whether an operator's test waits for the result of this attempt.
-    pub(super) is_tested: bool,
+    pub(super) is_testing: bool,
     /// Why there is no connection.
-    pub(super) why: Option<String>,
+    pub(super) last_error: Option<String>,
 }
 
 impl Attempts {
-    fn pause(&mut self, longest: u64) -> u64 {
+    fn next_pause(&mut self, longest: u64) -> u64 {
         self.pauses += 1;
         (FIRST_PAUSE << (self.pauses - 1).min(10)).min(longest)
     }
@@ -41,7 +41,7 @@ impl Machine {
     pub(super) fn keep_connected(&mut self) {
         match (self.target, self.queue) {
             // Late confirmations of this broker must not reach the next connection.
-            (Target::Disconnected { until }, _) if self.now >= until && !self.awaits_this_broker() => {
+            (Target::Disconnected { until }, _) if self.now >= until && !self.awaits_local_ack() => {
                 // A server may fail on an empty array and still accept messages.
                 let tries_messages = self.attempts.has_failed_greeting && self.length.waiting > 0;
                 let greets = matches!(self.queue, Queue::Closed) && !tries_messages;
@@ -52,7 +52,7 @@ impl Machine {
                 self.open_queue(!has_greeted && self.settings.takes_batches)
             }
             (Target::Connected { .. }, Queue::Open { is_trial: true, .. })
-                if self.outbox.has_verdict && !self.outbox.is_waiting_for_answer() =>
+                if self.outbox.has_response && !self.outbox.is_waiting_for_answer() =>
             {
                 self.attempts.has_failed_greeting = false;
                 self.close_queue();
@@ -60,8 +60,8 @@ impl Machine {
             }
             _ => {}
         }
-        if self.timeout().is_some_and(|at| self.now >= at) {
-            let seconds = self.patience() / 1000;
+        if self.timeout_at().is_some_and(|at| self.now >= at) {
+            let seconds = self.progress_timeout() / 1000;
             if self.outbox.is_waiting_for_answer() {
                 self.attempts.timeouts += 1;
                 self.disconnect(Failure::new(
@@ -74,17 +74,17 @@ impl Machine {
         }
     }
 
-    fn patience(&self) -> u64 {
+    fn progress_timeout(&self) -> u64 {
         self.settings.timeout << self.attempts.timeouts.min(MAX_DOUBLINGS)
     }
 
-    pub(super) fn timeout(&self) -> Option<Time> {
-        let since = match self.subscriptions.asked {
+    pub(super) fn timeout_at(&self) -> Option<Time> {
+        let since = match self.subscriptions.awaiting_suback {
             _ if self.outbox.is_waiting_for_answer() => self.outbox.progress_at,
             Some((_, asked)) => asked.max(self.outbox.progress_at),
             None => return None,
         };
-        Some(since.after_millis(self.patience()))
+        Some(since.after_millis(self.progress_timeout()))
     }
 
     fn open_queue(&mut self, is_trial: bool) {
@@ -105,10 +105,10 @@ impl Machine {
 
     /// Retries the connection and the refused subscriptions at once, because an operator tests the bridge.
     pub fn try_now(&mut self) {
-        self.subscriptions.ask_again(self.now);
+        self.subscriptions.retry_refused(self.now);
         if !self.is_connected() {
             self.actions.push_back(Action::Disconnect);
-            (self.target, self.attempts.is_tested) = (Target::Disconnected { until: self.now }, true);
+            (self.target, self.attempts.is_testing) = (Target::Disconnected { until: self.now }, true);
         }
     }
 
@@ -119,7 +119,7 @@ impl Machine {
         self.attempts.has_failed_greeting &= !greets;
         self.attempts.has_lost_session |= !terms.has_session;
         if matches!(self.queue, Queue::Open { .. }) {
-            self.begin();
+            self.start_forwarding();
         }
     }
 
@@ -131,24 +131,24 @@ impl Machine {
         attempts.failed = (attempts.failed + 1) % self.settings.addresses;
         attempts.address = (attempts.address + 1) % self.settings.addresses;
         let asked = if let Kind::Later(Some(asked)) = failure.kind { asked.min(MAX_RETRY_AFTER) } else { 0 };
-        let pause = if attempts.failed == 0 { attempts.pause(MAX_PAUSE).max(asked) } else { 0 };
-        attempts.is_tested &= attempts.failed != 0;
-        attempts.why = Some(failure.why);
+        let pause = if attempts.failed == 0 { attempts.next_pause(MAX_PAUSE).max(asked) } else { 0 };
+        attempts.is_testing &= attempts.failed != 0;
+        attempts.last_error = Some(failure.why);
         self.target = Target::Disconnected { until: self.now.after_millis(pause) };
     }
 
     pub fn queue_opened(&mut self, terms: LocalTerms, notes: Vec<Note>) {
         let Queue::Opening { is_trial } = self.queue else { return };
         self.queue = Queue::Open { terms, is_trial };
-        self.subscriptions.read_notes(notes, &mut self.actions);
-        self.begin();
+        self.subscriptions.load_records(notes, &mut self.actions);
+        self.start_forwarding();
     }
 
     /// Starts forwarding once both connections are open.
-    fn begin(&mut self) {
+    fn start_forwarding(&mut self) {
         let Target::Connected { terms, has_greeted, .. } = self.target else { return };
         self.target = Target::Connected { since: self.now, terms, has_greeted };
-        (self.attempts.why, self.attempts.is_tested) = (None, false);
+        (self.attempts.last_error, self.attempts.is_testing) = (None, false);
         let address = self.attempts.address;
         let terms = Terms { has_session: !std::mem::take(&mut self.attempts.has_lost_session), ..terms };
         let is_known = terms.has_session && self.attempts.last_address.is_none_or(|last| last == address);
@@ -162,7 +162,7 @@ impl Machine {
             of_all = !is_known && !is_queued || has_dropped;
             if of_all {
                 self.resent_at = Some(self.outbox.acceptances);
-                self.outbox.forget_ahead();
+                self.outbox.clear_sent_ahead();
             }
             self.actions.extend((!terms.has_session).then_some(Action::ReleaseAll));
         }
@@ -172,7 +172,7 @@ impl Machine {
         self.retained_seen.clear();
         self.subscriptions.connected(terms, is_known, &mut self.actions);
         self.subscriptions.drop_covered(&mut self.actions);
-        let may_cross = terms.has_session && self.subscriptions.has_both();
+        let may_cross = terms.has_session && self.subscriptions.has_two_way();
         self.remote_backlog = if may_cross { RemoteBacklog::Arriving } else { RemoteBacklog::Received };
     }
 
@@ -184,7 +184,7 @@ impl Machine {
             self.backlog = Backlog::Until(self.finished + length.waiting);
         }
         if length.waiting == 0 {
-            self.outbox.forget_ahead();
+            self.outbox.clear_sent_ahead();
             if !length.is_replaying {
                 self.backlog = Backlog::Until(self.finished); // messages may have expired
             }
@@ -216,26 +216,29 @@ impl Machine {
         let is_suspicious =
             self.subscriptions.disconnected(why, self.now) || may_be_our_fault && self.outbox.is_waiting_for_answer();
         let attempts = &mut self.attempts;
-        attempts.is_tested = false;
-        if lasted >= STABLE {
-            attempts.suspicious = 0;
+        attempts.is_testing = false;
+        if lasted >= STABLE_AFTER {
+            attempts.suspicious_closes = 0;
         }
         if lasted > FIRST_PAUSE << (attempts.pauses + 1).min(7) {
             attempts.pauses = 0;
         }
         // Only another attempt can identify a bad message or subscription, so the pause is shorter then.
-        let pause =
-            if is_suspicious { timers::backoff(attempts.suspicious) } else { attempts.pause(MAX_FLAPPING_PAUSE) };
-        attempts.suspicious += u32::from(is_suspicious);
-        let was_useless = lasted < STABLE && self.outbox.accepted_at.is_none_or(|at| at < since);
+        let pause = if is_suspicious {
+            timers::backoff(attempts.suspicious_closes)
+        } else {
+            attempts.next_pause(MAX_FLAPPING_PAUSE)
+        };
+        attempts.suspicious_closes += u32::from(is_suspicious);
+        let was_useless = lasted < STABLE_AFTER && self.outbox.accepted_at.is_none_or(|at| at < since);
         attempts.address = match (is_suspicious, was_useless) {
             (true, _) => attempts.address,
             (false, true) => (attempts.address + 1) % self.settings.addresses,
             (false, false) => 0,
         };
-        self.attempts.why = Some(self.outbox.disconnected(failure, self.now).why);
+        self.attempts.last_error = Some(self.outbox.disconnected(failure, self.now).why);
         self.target = Target::Disconnected { until: self.now.after_millis(pause) };
-        self.inbox.open.iter_mut().for_each(|open| open.is_orphan = true);
+        self.inbox.unconfirmed.iter_mut().for_each(|open| open.is_orphan = true);
         self.actions.retain(|action| !action.is_for_target());
     }
 }

@@ -3,7 +3,7 @@
 use mqtt::Time;
 
 use super::{Counters, Machine, Queue, Target};
-use crate::timers::{ALARM_DELAY, ALARM_HOLD, STALL, STALL_OF_BAD_TOPIC};
+use crate::timers::{ALARM_DELAY, ALARM_HOLD, BAD_TOPIC_STALL_TIMEOUT, STALL_TIMEOUT};
 use crate::{DeadLetter, Kind};
 
 #[derive(Debug)]
@@ -47,8 +47,8 @@ impl Machine {
             (None, _) => {}
         }
         Health {
-            is_starting: self.attempts.why.is_none()
-                && self.outbox.trouble.is_none()
+            is_starting: self.attempts.last_error.is_none()
+                && self.outbox.last_failure.is_none()
                 && !self.subscriptions.has_refusal(),
             problem,
             alarm: self.alarm.raised.clone(),
@@ -70,13 +70,13 @@ impl Machine {
     /// The result of [`Self::try_now`]. `None` while the test is running.
     #[must_use]
     pub fn verdict(&self) -> Option<Result<(), String>> {
-        let is_open = self.attempts.is_tested || self.is_connected() && self.subscriptions.is_open(self.now);
+        let is_open = self.attempts.is_testing || self.is_connected() && self.subscriptions.has_pending(self.now);
         (!is_open).then(|| self.problem().map_or(Ok(()), Err))
     }
 
     fn problem(&self) -> Option<String> {
         if !self.is_connected() || !matches!(self.queue, Queue::Open { .. }) {
-            return Some(self.attempts.why.clone().unwrap_or_else(|| "it has not connected yet".to_owned()));
+            return Some(self.attempts.last_error.clone().unwrap_or_else(|| "it has not connected yet".to_owned()));
         }
         self.stall().or_else(|| self.subscriptions.problem())
     }
@@ -85,12 +85,13 @@ impl Machine {
     #[must_use]
     pub fn stall(&self) -> Option<String> {
         let is_stalled = |patience| self.outbox.accepted_at.is_none_or(|at| self.now.since(at) >= patience);
-        let stall = self.outbox.trouble.as_ref().filter(|trouble| match trouble.failure.kind {
+        let stall = self.outbox.last_failure.as_ref().filter(|trouble| match trouble.failure.kind {
             Kind::Misconfigured | Kind::Timeout => true,
-            _ => is_stalled(if trouble.is_of_bad_topic { STALL_OF_BAD_TOPIC } else { STALL }),
+            _ => is_stalled(if trouble.is_on_bad_topic { BAD_TOPIC_STALL_TIMEOUT } else { STALL_TIMEOUT }),
         });
-        let is_blocked =
-            self.dead_letters.is_full && is_stalled(STALL) && self.outbox.len() + self.inbox.open.len() > 0;
+        let is_blocked = self.dead_letters.is_full
+            && is_stalled(STALL_TIMEOUT)
+            && self.outbox.len() + self.inbox.unconfirmed.len() > 0;
         let blocked =
             || is_blocked.then(|| "rejected messages block it, because its dead-letter queue is full".to_owned());
         stall.map(|trouble| trouble.failure.why.clone()).or_else(blocked).filter(|_| self.is_connected())

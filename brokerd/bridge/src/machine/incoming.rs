@@ -6,11 +6,11 @@ use mqtt::packet::AckKind;
 use mqtt::{Message, PacketId, Qos};
 use xxhash_rust::xxh3::xxh3_64;
 
-use super::outgoing::{LOOP, NO_LINE};
+use super::outgoing::{LOOP_DETECTED, NO_MATCHING_LINE};
 use super::{Machine, Queue, RemoteBacklog, Target};
-use crate::envelope::key_of;
-use crate::inbox::{self, Open, Stage};
-use crate::timers::FETCH;
+use crate::envelope::topic_hash;
+use crate::inbox::{self, Stage, Unconfirmed};
+use crate::timers::FETCH_WINDOW;
 use crate::{Action, Direction, Envelope, Failure, Incoming, Kind};
 
 /// Limits the fetched topics. Beyond the limit, retained messages that return count as loops.
@@ -19,7 +19,7 @@ const MAX_FETCHED: usize = 1 << 20;
 impl Machine {
     /// Reports the SUBACK.
     pub fn subscribed(&mut self, result: Result<(), &str>) {
-        self.subscriptions.answered(result, self.now, &mut self.actions);
+        self.subscriptions.handle_suback(result, self.now, &mut self.actions);
         self.subscriptions.drop_covered(&mut self.actions);
     }
 
@@ -31,11 +31,12 @@ impl Machine {
         };
     }
 
-    pub(super) fn awaits_this_broker(&self) -> bool {
-        !self.inbox.releases.is_empty() || self.inbox.open.iter().any(|open| matches!(open.stage, Stage::Published))
+    pub(super) fn awaits_local_ack(&self) -> bool {
+        !self.inbox.releases.is_empty()
+            || self.inbox.unconfirmed.iter().any(|open| matches!(open.stage, Stage::Published))
     }
 
-    const fn note_arrival(&mut self) {
+    const fn record_arrival(&mut self) {
         if let RemoteBacklog::Pinged { is_quiet } = &mut self.remote_backlog {
             *is_quiet = false;
         }
@@ -44,24 +45,25 @@ impl Machine {
     /// Handles a PUBLISH from the target.
     pub fn received(&mut self, incoming: Incoming) {
         let Queue::Open { terms, .. } = self.queue else { return };
-        self.note_arrival();
-        let is_open = |open: &Open| !open.is_orphan && open.packet_id == incoming.packet_id;
-        if incoming.is_repeated && incoming.packet_id.is_some() && self.inbox.open.iter().any(is_open) {
+        self.record_arrival();
+        let is_open = |open: &Unconfirmed| !open.is_orphan && open.packet_id == incoming.packet_id;
+        if incoming.is_repeated && incoming.packet_id.is_some() && self.inbox.unconfirmed.iter().any(is_open) {
             return; // its acknowledgement is pending
         }
-        let is_copy = self.inbox.is_second_copy(&incoming);
+        let is_copy = self.inbox.is_duplicate(&incoming);
         let Incoming { packet_id, message, .. } = incoming;
-        let envelope = Envelope { id: 0, at: self.wall, message };
-        let mut open = Open { packet_id, envelope, stage: Stage::Published, crossed: Vec::new(), is_orphan: false };
+        let envelope = Envelope { id: 0, at: self.wall_clock, message };
+        let mut open =
+            Unconfirmed { packet_id, envelope, stage: Stage::Published, crossed: Vec::new(), is_orphan: false };
         let message = &open.envelope.message;
         let topic = match self.settings.translate(Direction::In, message.topic()) {
             _ if is_copy => Err(None),
-            None => Err(Some(NO_LINE)),
+            None => Err(Some(NO_MATCHING_LINE)),
             Some(_)
                 if self.settings.marks.is_loop(Direction::In, message, message.topic())
                     && !self.is_fetched(message) =>
             {
-                Err(Some(LOOP))
+                Err(Some(LOOP_DETECTED))
             }
             Some((topic, _)) => Ok(topic),
         };
@@ -69,17 +71,17 @@ impl Machine {
             Ok(topic) => topic,
             Err(why) => {
                 why.into_iter().for_each(|why| self.drop_message(Direction::In, message, why));
-                return self.actions.extend(open.answer());
+                return self.actions.extend(open.acknowledgement());
             }
         };
         self.resent_at = self.resent_at.filter(|_| !message.retain);
-        self.inbox.has_deleted |= message.retain && message.payload().is_empty();
-        match inbox::encode(message, (&topic, &self.marked(message)), packet_id, &terms, self.now) {
+        self.inbox.has_deleted_retained |= message.retain && message.payload().is_empty();
+        match inbox::encode(message, (&topic, &self.marked_properties(message)), packet_id, &terms, self.now) {
             Ok((packet, qos)) => {
                 self.actions.push_back(Action::Publish(packet));
                 if qos == Qos::AtMostOnce {
                     self.counters.received += 1;
-                    return self.actions.extend(open.answer());
+                    return self.actions.extend(open.acknowledgement());
                 }
             }
             Err(why) => self.reject(&mut open, why),
@@ -90,38 +92,39 @@ impl Machine {
     /// Whether this is the retained message that a subscription has requested. This broker may have sent and then lost
     /// it. Each topic has only one, so a loop makes at most one more round trip.
     fn is_fetched(&mut self, message: &Message) -> bool {
-        let is_fetching = self.subscriptions.fetched_at.is_some_and(|at| self.now.since(at) < FETCH);
+        let is_fetching = self.subscriptions.fetched_at.is_some_and(|at| self.now.since(at) < FETCH_WINDOW);
         if !is_fetching {
             self.fetched = HashSet::new();
         }
-        is_fetching && message.retain && self.fetched.len() < MAX_FETCHED && self.fetched.insert(key_of(message))
+        is_fetching && message.retain && self.fetched.len() < MAX_FETCHED && self.fetched.insert(topic_hash(message))
     }
 
-    pub(super) fn marked(&self, message: &Message) -> Vec<u8> {
+    pub(super) fn marked_properties(&self, message: &Message) -> Vec<u8> {
         let mut properties = Vec::with_capacity(message.properties().len() + 64);
         self.settings.marks.write(Direction::In, message, message.topic(), &mut properties);
         properties
     }
 
     /// Rejects at once. A refusal by this broker is final, so no later message is needed as proof.
-    fn reject(&mut self, open: &mut Open, why: String) {
-        self.last_letter += 1;
+    fn reject(&mut self, open: &mut Unconfirmed, why: String) {
+        self.letter_sequence += 1;
         // A UUID of version 8, like the ids of outgoing messages.
-        let high = (open.envelope.key().rotate_left(1) ^ xxh3_64(open.envelope.message.payload())) & !0xf000 | 0x8000;
-        let low = 1 << 63 | self.wall << 18 & (u64::MAX >> 2) | self.last_letter & 0x3ffff;
+        let high =
+            (open.envelope.topic_key().rotate_left(1) ^ xxh3_64(open.envelope.message.payload())) & !0xf000 | 0x8000;
+        let low = 1 << 63 | self.wall_clock << 18 & (u64::MAX >> 2) | self.letter_sequence & 0x3ffff;
         open.envelope.id = u128::from(high) << 64 | u128::from(low);
         open.stage = Stage::Rejected(why);
     }
 
     /// Reports this broker's PUBACK or PUBREC.
     pub fn published(&mut self, packet_id: PacketId, result: Result<(), Failure>) {
-        let is_it = |open: &Open| open.packet_id == Some(packet_id) && matches!(open.stage, Stage::Published);
+        let is_it = |open: &Unconfirmed| open.packet_id == Some(packet_id) && matches!(open.stage, Stage::Published);
         let Some(mut open) = self.inbox.take(is_it) else { return };
         self.actions.extend(open.crossed.drain(..).map(Action::CheckRetained));
         match result {
             Ok(()) => {
                 self.counters.received += 1;
-                self.actions.extend(open.answer());
+                self.actions.extend(open.acknowledgement());
             }
             Err(Failure { kind: Kind::Refused, why }) if !open.is_orphan => {
                 self.reject(&mut open, why);
@@ -135,7 +138,7 @@ impl Machine {
 
     /// Handles a PUBREL from the target.
     pub fn released(&mut self, packet_id: PacketId) {
-        self.note_arrival();
+        self.record_arrival();
         self.inbox.releases.push_back(packet_id);
         self.actions.push_back(Action::Release(packet_id));
     }

@@ -1,9 +1,9 @@
 //! Connects the parts of a bridge. The driver reports events, and then calls [`Machine::poll`] until it returns nothing.
 
 mod connection;
+mod dead_lettering;
 mod health;
 mod incoming;
-mod letters;
 mod outgoing;
 
 use std::collections::{HashSet, VecDeque};
@@ -16,12 +16,12 @@ use crate::dead_letters::DeadLetters;
 use crate::inbox::Inbox;
 use crate::outbox::Outbox;
 use crate::subscriptions::Subscriptions;
-use crate::timers::{BACKLOG_FIRST, INCOMING_FIRST, SUBSCRIBE_FIRST};
+use crate::timers::{BACKLOG_WAIT, INCOMING_WAIT, SUBSCRIBE_WAIT};
 use crate::{Action, LocalTerms, Settings, Terms};
 use connection::Attempts;
 
 /// Limits the bytes that the outbox reads ahead. One message may exceed the limit.
-const OUTBOX_BYTES: usize = 8 << 20;
+const MAX_OUTBOX_BYTES: usize = 8 << 20;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Target {
@@ -86,7 +86,7 @@ pub struct Machine {
     settings: Settings,
     now: Time,
     /// Milliseconds since 1970, for operators only.
-    wall: u64,
+    wall_clock: u64,
     target: Target,
     attempts: Attempts,
     queue: Queue,
@@ -110,7 +110,7 @@ pub struct Machine {
     /// Incoming dead letters that wait for this broker.
     republishing: usize,
     /// Numbers the incoming dead letters.
-    last_letter: u64,
+    letter_sequence: u64,
     counters: Counters,
     /// The last message that was dropped as a loop or because no topic line matches it, and when.
     last_dropped: Option<(String, Time)>,
@@ -123,7 +123,7 @@ impl Machine {
     pub fn new(settings: Settings, now: Time) -> Self {
         Self {
             now,
-            wall: 0,
+            wall_clock: 0,
             target: Target::Disconnected { until: now },
             attempts: Attempts::default(),
             queue: Queue::Closed,
@@ -140,7 +140,7 @@ impl Machine {
             subscriptions: Subscriptions::new(&settings),
             dead_letters: DeadLetters::new(settings.rejected_bytes, settings.refuses),
             republishing: 0,
-            last_letter: 0,
+            letter_sequence: 0,
             counters: Counters::default(),
             last_dropped: None,
             alarm: health::Alarm::default(),
@@ -151,14 +151,14 @@ impl Machine {
 
     /// Sets the time of the events that follow.
     pub const fn advance(&mut self, now: Time, wall: u64) {
-        (self.now, self.wall) = (now, wall);
+        (self.now, self.wall_clock) = (now, wall);
     }
 
     pub fn poll(&mut self) -> Option<Action> {
         if self.actions.is_empty() {
             self.settle();
             self.keep_connected();
-            self.work();
+            self.forward();
         }
         self.actions.pop_front()
     }
@@ -170,10 +170,10 @@ impl Machine {
             Target::Disconnected { until } => [until; 3],
             Target::Connecting { .. } => [self.now; 3],
             Target::Connected { since, .. } => {
-                [SUBSCRIBE_FIRST, BACKLOG_FIRST, INCOMING_FIRST].map(|wait| since.after_millis(wait))
+                [SUBSCRIBE_WAIT, BACKLOG_WAIT, INCOMING_WAIT].map(|wait| since.after_millis(wait))
             }
         };
-        let others = [self.outbox.deadline(self.now), self.subscriptions.deadline(self.now), self.timeout()];
+        let others = [self.outbox.deadline(self.now), self.subscriptions.deadline(self.now), self.timeout_at()];
         of_target.into_iter().chain(others.into_iter().flatten()).filter(|at| *at > self.now).min()
     }
 
@@ -181,13 +181,13 @@ impl Machine {
     /// the byte limit is ignored while any are pending. The window still limits the number of messages.
     #[must_use]
     pub fn reads_queue(&self) -> bool {
-        self.outbox.bytes() < OUTBOX_BYTES || !self.inbox.is_settled()
+        self.outbox.bytes() < MAX_OUTBOX_BYTES || !self.inbox.is_empty()
     }
 
     /// Whether [`Self::received`] and [`Self::released`] may be called.
     #[must_use]
     pub fn reads_target(&self) -> bool {
-        matches!(self.queue, Queue::Open { terms, .. } if self.inbox.has_room(terms.window))
+        matches!(self.queue, Queue::Open { terms, .. } if self.inbox.has_capacity(terms.window))
     }
 
     /// Whether the machine waits for [`Self::counted`].
@@ -196,26 +196,26 @@ impl Machine {
         matches!((&self.backlog, self.target), (Backlog::Growing, Target::Connected { .. }))
     }
 
-    fn work(&mut self) {
+    fn forward(&mut self) {
         let (Target::Connected { since, terms, .. }, Queue::Open { terms: local, .. }) = (self.target, self.queue)
         else {
             return;
         };
         let is_within = |wait: u64| self.now < since.after_millis(wait);
-        let has_backlog = !matches!(self.backlog, Backlog::Sent) && self.outbox.trouble.is_none();
-        self.subscriptions.poll(self.now, has_backlog && is_within(BACKLOG_FIRST), &mut self.actions);
-        let waits_for_subscription = self.subscriptions.asked.is_some() && is_within(SUBSCRIBE_FIRST);
-        let waits_for_incoming = self.remote_backlog != RemoteBacklog::Received && is_within(INCOMING_FIRST);
-        if waits_for_incoming && self.remote_backlog == RemoteBacklog::Arriving && self.inbox.is_settled() {
+        let has_backlog = !matches!(self.backlog, Backlog::Sent) && self.outbox.last_failure.is_none();
+        self.subscriptions.poll(self.now, has_backlog && is_within(BACKLOG_WAIT), &mut self.actions);
+        let waits_for_subscription = self.subscriptions.awaiting_suback.is_some() && is_within(SUBSCRIBE_WAIT);
+        let waits_for_incoming = self.remote_backlog != RemoteBacklog::Received && is_within(INCOMING_WAIT);
+        if waits_for_incoming && self.remote_backlog == RemoteBacklog::Arriving && self.inbox.is_empty() {
             self.remote_backlog = RemoteBacklog::Pinged { is_quiet: true };
             self.actions.push_back(Action::Ping);
         }
         if waits_for_subscription
-            || waits_for_incoming && self.outbox.holds_retained(|topic| self.settings.comes_in(topic))
+            || waits_for_incoming && self.outbox.holds_retained(|topic| self.settings.is_incoming(topic))
         {
             return;
         }
-        let is_full = self.outbox.len() >= local.queue_window || self.outbox.bytes() >= OUTBOX_BYTES;
+        let is_full = self.outbox.len() >= local.queue_window || self.outbox.bytes() >= MAX_OUTBOX_BYTES;
         let has_more = is_full && self.length.waiting > self.outbox.len() as u64;
         self.actions.extend(self.outbox.next(self.now, terms.window, has_more));
     }

@@ -7,11 +7,11 @@ use xxhash_rust::xxh3::xxh3_64;
 
 use super::{Backlog, Machine, Queue, Target};
 use crate::inbox::Stage;
-use crate::outbox::{Entry, Fate, Origin};
+use crate::outbox::{Entry, Origin, Outcome};
 use crate::{Action, Delivered, Direction, Envelope, Failure, Kind};
 
-pub(super) const NO_LINE: &str = "no line of `topic` is about it";
-pub(super) const LOOP: &str = "it has passed this bridge before";
+pub(super) const NO_MATCHING_LINE: &str = "no line of `topic` is about it";
+pub(super) const LOOP_DETECTED: &str = "it has passed this bridge before";
 /// Limits the detection of duplicates. Beyond the limit, retained messages of a backlog may be sent twice.
 const MAX_SEEN: usize = 100_000;
 
@@ -25,7 +25,7 @@ impl Machine {
         let Some((topic, qos)) = self.settings.translate(Direction::Out, message.topic()) else {
             // The message's topic line was removed while it waited.
             let entry = Entry::new(origin, Arc::new(envelope), "".into(), Qos::AtLeastOnce);
-            return self.outbox.push(entry.rejected(NO_LINE));
+            return self.outbox.push(entry.rejected(NO_MATCHING_LINE));
         };
         let is_loop = !self.settings.takes_batches && self.settings.marks.is_loop(Direction::Out, message, &topic);
         let is_left_out = if message.retain && !matches!(self.backlog, Backlog::Sent) {
@@ -33,23 +33,23 @@ impl Machine {
             is_loop && self.settings.has_clean_session || self.is_seen(&envelope)
         } else {
             if is_loop {
-                self.drop_message(Direction::Out, message, LOOP);
+                self.drop_message(Direction::Out, message, LOOP_DETECTED);
             }
             is_loop
         };
         if is_left_out {
-            self.leave_queue(packet_id);
+            self.dequeue(packet_id);
         } else {
             self.outbox.push(Entry::new(origin, Arc::new(envelope), topic.into(), qos));
         }
     }
 
     fn is_seen(&mut self, envelope: &Envelope) -> bool {
-        let identity = (envelope.id, envelope.key(), xxh3_64(envelope.message.payload()));
+        let identity = (envelope.id, envelope.topic_key(), xxh3_64(envelope.message.payload()));
         self.retained_seen.len() < MAX_SEEN && !self.retained_seen.insert(identity)
     }
 
-    fn leave_queue(&mut self, packet_id: Option<PacketId>) {
+    fn dequeue(&mut self, packet_id: Option<PacketId>) {
         self.finished += 1;
         self.length.waiting = self.length.waiting.saturating_sub(1);
         self.actions.extend(packet_id.map(Action::Acknowledge));
@@ -58,18 +58,18 @@ impl Machine {
     /// Reports one response of the target, which applies to all these messages.
     pub fn answered(&mut self, numbers: &[u64], result: Result<(), Failure>) {
         match result {
-            Err(failure) if self.is_reason_to_leave(&failure) => self.disconnect(failure),
+            Err(failure) if self.should_fail_over(&failure) => self.disconnect(failure),
             result => {
                 if result.is_ok() {
                     self.attempts.timeouts = 0;
                 }
-                self.outbox.answered(numbers, result, self.now);
+                self.outbox.handle_response(numbers, result, self.now);
             }
         }
     }
 
     /// Whether another address may work better. A target that requests a delay is alive.
-    fn is_reason_to_leave(&self, failure: &Failure) -> bool {
+    fn should_fail_over(&self, failure: &Failure) -> bool {
         let has_choice = self.settings.addresses > 1 && self.settings.takes_batches;
         let is_connected = matches!(self.target, Target::Connected { .. });
         has_choice && is_connected && matches!(failure.kind, Kind::Later(None) | Kind::Misconfigured)
@@ -85,17 +85,17 @@ impl Machine {
                 let origin = Origin::LookAhead { is_first_of_topic };
                 self.outbox.looked_ahead(Some(Entry::new(origin, Arc::new(envelope), topic.into(), qos)));
             }
-            None => self.outbox.look_past(&envelope),
+            None => self.outbox.exclude_from_search(&envelope),
         }
     }
 
     /// Processes the results of all events since the last call.
     pub(super) fn settle(&mut self) {
         self.outbox.settle();
-        self.move_letters();
+        self.process_dead_letters();
         let mut finished = std::mem::take(&mut self.outbox.finished);
         for (origin, envelope, fate) in finished.drain(..) {
-            self.conclude(origin, envelope, fate);
+            self.handle_outcome(origin, envelope, fate);
         }
         self.outbox.finished = finished;
         if matches!(self.backlog, Backlog::Until(end) if self.finished >= end) {
@@ -103,31 +103,35 @@ impl Machine {
         }
     }
 
-    fn conclude(&mut self, origin: Origin, envelope: Arc<Envelope>, fate: Fate) {
+    fn handle_outcome(&mut self, origin: Origin, envelope: Arc<Envelope>, fate: Outcome) {
         match (origin, &fate) {
-            (Origin::DeadLetter, Fate::Returned(why)) => self.dead_letters.keep(envelope.id, why.clone(), self.wall),
+            (Origin::DeadLetter, Outcome::Failed(why)) => {
+                self.dead_letters.record_failed_retry(envelope.id, why.clone(), self.wall_clock)
+            }
             (Origin::DeadLetter, _) => self.dead_letters.remove(envelope.id, &mut self.actions),
             (Origin::LookAhead { .. }, _) => return, // the queue counts it
             (Origin::Queue(_) | Origin::Repair(_), _) => {}
         }
         match fate {
-            Fate::Delivered => {
+            Outcome::Delivered => {
                 self.counters.sent += 1;
-                let may_differ = || origin == Origin::DeadLetter || self.settings.comes_in(envelope.message.topic());
+                let may_differ = || origin == Origin::DeadLetter || self.settings.is_incoming(envelope.message.topic());
                 if envelope.message.retain && !self.settings.takes_batches && may_differ() {
                     return self.check_retained(Delivered { envelope, origin });
                 }
             }
-            Fate::Expired => self.counters.dropped += 1,
-            Fate::Moved => (self.counters.refused, self.attempts.suspicious) = (self.counters.refused + 1, 0),
-            Fate::Returned(_) => {}
+            Outcome::Expired => self.counters.dropped += 1,
+            Outcome::DeadLettered => {
+                (self.counters.refused, self.attempts.suspicious_closes) = (self.counters.refused + 1, 0)
+            }
+            Outcome::Failed(_) => {}
         }
         self.release(origin);
     }
 
     fn release(&mut self, origin: Origin) {
         if let Origin::Queue(packet_id) | Origin::Repair(packet_id @ Some(_)) = origin {
-            self.leave_queue(packet_id);
+            self.dequeue(packet_id);
         }
     }
 
@@ -137,7 +141,7 @@ impl Machine {
             self.settings.translate(Direction::Out, delivered.envelope.message.topic()).map(|(topic, _)| topic);
         let mut open = self
             .inbox
-            .open
+            .unconfirmed
             .iter_mut()
             .rev()
             .filter(|open| open.envelope.message.retain && matches!(open.stage, Stage::Published));
@@ -155,7 +159,7 @@ impl Machine {
         let name = envelope.message.topic();
         let Some((topic, qos)) = self.settings.translate(Direction::Out, name) else { return self.release(origin) };
         // A newer message of a local client is in the queue already, unless this one was a dead letter.
-        let came_in = current.map_or(self.inbox.has_deleted, |it| self.settings.marks.came_in(it, &topic));
+        let came_in = current.map_or(self.inbox.has_deleted_retained, |it| self.settings.marks.was_fetched(it, &topic));
         let differs = current.map_or(&[][..], Message::payload) != envelope.message.payload();
         if !differs || !came_in && origin != Origin::DeadLetter || self.outbox.holds_retained(|topic| topic == name) {
             return self.release(origin);
@@ -163,7 +167,7 @@ impl Machine {
         let mut message = current.cloned().unwrap_or_else(|| Message::new(name, &[], &[]));
         message.retain = true;
         let packet_id = if let Origin::Queue(id) | Origin::Repair(id) = origin { id } else { None };
-        let envelope = Arc::new(Envelope { id: 0, at: self.wall, message });
+        let envelope = Arc::new(Envelope { id: 0, at: self.wall_clock, message });
         self.outbox.push(Entry::new(Origin::Repair(packet_id), envelope, topic.into(), qos));
     }
 

@@ -48,17 +48,17 @@ pub(crate) struct Entry {
     pub(super) envelope: Arc<Envelope>,
     pub(super) topic: Arc<str>,
     pub(super) qos: Qos,
-    pub(super) key: u64,
+    pub(super) topic_key: u64,
     pub(super) stage: Stage,
     pub(super) evidence: Evidence,
     /// Ambiguous failures while it was the only message in flight.
     pub(super) strikes: u8,
     /// The ticks of its last attempt and of its acceptance, or 0.
-    pub(super) sent: u64,
-    pub(super) accepted: u64,
+    pub(super) sent_tick: u64,
+    pub(super) accepted_tick: u64,
     /// Whether an earlier message of its topic has passed it in flight.
     pub(super) is_stale: bool,
-    pub(super) why: String,
+    pub(super) reject_reason: String,
 }
 
 impl Entry {
@@ -66,23 +66,23 @@ impl Entry {
         Self {
             number: 0,
             origin,
-            key: envelope.key(),
+            topic_key: envelope.topic_key(),
             envelope,
             topic,
             qos: qos.min(Qos::AtLeastOnce),
             stage: Stage::Waiting,
             evidence: Evidence::None,
             strikes: 0,
-            sent: 0,
-            accepted: 0,
+            sent_tick: 0,
+            accepted_tick: 0,
             is_stale: false,
-            why: String::new(),
+            reject_reason: String::new(),
         }
     }
 
     /// For a message that cannot be sent at all.
     pub(crate) fn rejected(self, why: &str) -> Self {
-        Self { stage: Stage::Rejected, why: why.to_owned(), ..self }
+        Self { stage: Stage::Rejected, reject_reason: why.to_owned(), ..self }
     }
 
     pub(super) fn is_fresh(&self) -> bool {
@@ -96,11 +96,11 @@ impl Entry {
 
 /// Why a message has left the outbox.
 #[derive(Debug, PartialEq, Eq)]
-pub(crate) enum Fate {
+pub(crate) enum Outcome {
     Delivered,
     Expired,
     /// The dead-letter queue has stored it.
-    Moved,
+    DeadLettered,
     /// A retry or a repair has failed, for this reason.
-    Returned(String),
+    Failed(String),
 }

@@ -5,10 +5,10 @@
 //! overtake an earlier one of its topic. If the earlier message is accepted after all, the later one is sent again, and
 //! the topic ends in the right order.
 
-mod answers;
 mod entry;
-mod pace;
+mod pacing;
 mod plan;
+mod responses;
 mod search;
 
 use std::collections::{HashMap, HashSet, VecDeque};
@@ -16,35 +16,35 @@ use std::sync::Arc;
 
 use mqtt::{PacketId, Time};
 
-pub(crate) use entry::{Entry, Fate, Origin};
+pub(crate) use entry::{Entry, Origin, Outcome};
 use entry::{Evidence, Stage};
-use pace::Pace;
+use pacing::Pacer;
 pub use search::Search;
 
 use crate::{Envelope, Failure};
 
 /// The most ids or topics in each of the tables below. A full table only causes more attempts.
-const REMEMBERED: usize = 1024;
+const MAX_TRACKED: usize = 1024;
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-enum Look {
+enum LookAheadState {
     #[default]
     Due,
     Pending,
     Done,
 }
 
-impl Look {
-    const fn again(self) -> Self {
+impl LookAheadState {
+    const fn restart(self) -> Self {
         if matches!(self, Self::Pending) { self } else { Self::Due }
     }
 }
 
 /// The last failure, if nothing was accepted since.
 #[derive(Debug)]
-pub(crate) struct Trouble {
+pub(crate) struct LastFailure {
     pub(crate) failure: Failure,
-    pub(crate) is_of_bad_topic: bool,
+    pub(crate) is_on_bad_topic: bool,
 }
 
 #[derive(Debug, Default)]
@@ -52,45 +52,45 @@ pub(crate) struct Outbox {
     /// In the order of the queue, and of their numbers.
     entries: VecDeque<Entry>,
     /// The numbers of the entries in flight, in sending order.
-    flight: VecDeque<u64>,
+    in_flight: VecDeque<u64>,
     /// Whether no other message may be sent until the one in flight is answered.
-    is_alone: bool,
+    is_isolated: bool,
     /// Counts entries, attempts and answers, to order them.
     tick: u64,
     /// The tick of the last idle moment. An older refusal may be outdated.
-    idle: u64,
+    idle_tick: u64,
     bytes: usize,
     /// False while the first entries are in flight and all others are unsent. No step then searches the entries.
-    is_tangled: bool,
+    is_slow_path: bool,
     needs_settling: bool,
     takes_batches: bool,
     /// The maximum number of messages in a batch or in flight. It shrinks to isolate a refused message.
     limit: usize,
     /// The last number in a refused batch. The limit does not grow before it.
     suspects_end: u64,
-    pace: Pace,
+    pacer: Pacer,
     /// Topics whose last message was rejected.
     bad_topics: HashSet<u64>,
     /// Topics whose last message was accepted while others had failed. Their messages go first.
     good_topics: HashSet<u64>,
     /// The search for such messages behind the window.
-    look: Look,
+    look_ahead: LookAheadState,
     /// Whether the last search accepted messages of any topic.
-    was_any_wanted: bool,
+    searched_any_topic: bool,
     /// Messages that were delivered from behind the window, with their topic and tick.
-    ahead: HashMap<u128, (u64, u64)>,
+    sent_ahead: HashMap<u128, (u64, u64)>,
     /// Messages behind the window that have failed, or were sent out of order, with their topic.
-    tried: HashMap<u128, (u64, String)>,
+    tried_ahead: HashMap<u128, (u64, String)>,
     last_received: Option<PacketId>,
     pub(crate) progress_at: Time,
     pub(crate) accepted_at: Option<Time>,
     pub(crate) acceptances: u64,
-    pub(crate) trouble: Option<Trouble>,
+    pub(crate) last_failure: Option<LastFailure>,
     /// Whether the target has accepted or refused any message.
-    pub(crate) has_verdict: bool,
+    pub(crate) has_response: bool,
     /// Whether to reject the first message.
-    pub(crate) skips: bool,
-    pub(crate) finished: Vec<(Origin, Arc<Envelope>, Fate)>,
+    pub(crate) skip_requested: bool,
+    pub(crate) finished: Vec<(Origin, Arc<Envelope>, Outcome)>,
 }
 
 impl Outbox {
@@ -100,10 +100,19 @@ impl Outbox {
 
     /// Drops the messages, because the queue will redeliver them.
     pub(crate) fn clear(&mut self) {
-        let Self { tick, accepted_at, acceptances, skips, takes_batches, .. } = *self;
-        let (bad_topics, trouble) = (std::mem::take(&mut self.bad_topics), self.trouble.take());
-        let pace = std::mem::take(&mut self.pace);
-        *self = Self { tick, accepted_at, acceptances, skips, bad_topics, trouble, pace, ..Self::new(takes_batches) };
+        let Self { tick, accepted_at, acceptances, skip_requested: skips, takes_batches, .. } = *self;
+        let (bad_topics, trouble) = (std::mem::take(&mut self.bad_topics), self.last_failure.take());
+        let pace = std::mem::take(&mut self.pacer);
+        *self = Self {
+            tick,
+            accepted_at,
+            acceptances,
+            skip_requested: skips,
+            bad_topics,
+            last_failure: trouble,
+            pacer: pace,
+            ..Self::new(takes_batches)
+        };
     }
 
     pub(crate) fn len(&self) -> usize {
@@ -115,7 +124,7 @@ impl Outbox {
     }
 
     pub(crate) fn is_waiting_for_answer(&self) -> bool {
-        !self.flight.is_empty()
+        !self.in_flight.is_empty()
     }
 
     pub(crate) fn holds_retained(&self, is_it: impl Fn(&str) -> bool) -> bool {
@@ -127,21 +136,21 @@ impl Outbox {
         entry.number = self.tick;
         if let Origin::Queue(id) = entry.origin {
             self.last_received = id.or(self.last_received);
-            if !self.ahead.is_empty()
-                && let Some((_, sent)) = self.ahead.remove(&entry.envelope.id)
+            if !self.sent_ahead.is_empty()
+                && let Some((_, sent)) = self.sent_ahead.remove(&entry.envelope.id)
             {
-                (entry.stage, entry.sent) = (Stage::Accepted, sent);
+                (entry.stage, entry.sent_tick) = (Stage::Accepted, sent);
             }
         }
         if entry.stage != Stage::Waiting || matches!(entry.origin, Origin::LookAhead { .. }) {
-            self.tangle();
+            self.enter_slow_path();
         }
         self.bytes += entry.envelope.message.heap_size();
         self.entries.push_back(entry);
     }
 
-    const fn tangle(&mut self) {
-        (self.is_tangled, self.needs_settling) = (true, true);
+    const fn enter_slow_path(&mut self) {
+        (self.is_slow_path, self.needs_settling) = (true, true);
     }
 
     fn find(&self, number: u64) -> Option<usize> {
@@ -149,22 +158,22 @@ impl Outbox {
         if is_first { Some(0) } else { self.entries.binary_search_by_key(&number, |entry| entry.number).ok() }
     }
 
-    fn finish(&mut self, at: usize, fate: Fate) {
+    fn finish(&mut self, at: usize, fate: Outcome) {
         let entry = &mut self.entries[at];
         entry.stage = Stage::Done;
         self.bytes -= entry.envelope.message.heap_size();
         self.finished.push((entry.origin, entry.envelope.clone(), fate));
-        self.tangle();
+        self.enter_slow_path();
     }
 
     /// Processes the results of the responses since the last call.
     pub(crate) fn settle(&mut self) {
         let first = self.entries.iter_mut().find(|entry| matches!(entry.origin, Origin::Queue(_)));
-        if let Some(first) = first.filter(|first| self.skips && first.stage == Stage::Waiting) {
-            (first.stage, first.why) = (Stage::Rejected, "an operator has skipped it".to_owned());
-            (self.skips, self.trouble) = (false, None);
-            self.pace.progressed();
-            self.tangle();
+        if let Some(first) = first.filter(|first| self.skip_requested && first.stage == Stage::Waiting) {
+            (first.stage, first.reject_reason) = (Stage::Rejected, "an operator has skipped it".to_owned());
+            (self.skip_requested, self.last_failure) = (false, None);
+            self.pacer.record_progress();
+            self.enter_slow_path();
         }
         if !self.needs_settling {
             return;
@@ -174,19 +183,20 @@ impl Outbox {
             if matches!(entry.evidence, Evidence::Refused { at } if later > at) {
                 entry.evidence = Evidence::Overtaken;
             }
-            later = later.max(entry.accepted);
+            later = later.max(entry.accepted_tick);
         }
         self.release_in_order();
         self.entries.retain(|entry| entry.stage != Stage::Done);
         let is_plain = |(at, entry): (usize, &Entry)| {
-            let is_in_place = self.flight.get(at).map_or(entry.stage == Stage::Waiting, |sent| *sent == entry.number);
+            let is_in_place =
+                self.in_flight.get(at).map_or(entry.stage == Stage::Waiting, |sent| *sent == entry.number);
             let is_copy = matches!(entry.origin, Origin::LookAhead { .. });
             is_in_place && entry.evidence == Evidence::None && entry.strikes == 0 && !entry.is_stale && !is_copy
         };
-        self.is_tangled = !self.entries.iter().enumerate().all(is_plain);
+        self.is_slow_path = !self.entries.iter().enumerate().all(is_plain);
         self.needs_settling = false;
         if self.entries.is_empty() {
-            self.trouble = None;
+            self.last_failure = None;
         }
     }
 
@@ -196,20 +206,20 @@ impl Outbox {
         let mut topics: HashMap<u64, (bool, u64)> = HashMap::new();
         for at in 0..self.entries.len() {
             let entry = &mut self.entries[at];
-            let (is_open, last) = topics.entry(entry.key).or_default();
+            let (is_open, last) = topics.entry(entry.topic_key).or_default();
             match entry.stage {
                 Stage::Done => {}
-                Stage::Accepted if entry.is_stale || entry.sent < *last => {
+                Stage::Accepted if entry.is_stale || entry.sent_tick < *last => {
                     (entry.stage, *is_open) = (Stage::Waiting, true);
                 }
                 Stage::Accepted => {
-                    *last = entry.sent;
+                    *last = entry.sent_tick;
                     if !*is_open {
-                        self.finish(at, Fate::Delivered);
+                        self.finish(at, Outcome::Delivered);
                     }
                 }
                 _ => {
-                    entry.is_stale |= entry.stage == Stage::Sent && entry.sent < *last;
+                    entry.is_stale |= entry.stage == Stage::Sent && entry.sent_tick < *last;
                     *is_open = true;
                 }
             }
@@ -218,11 +228,11 @@ impl Outbox {
 
     /// Offers each rejected message to the dead-letter queue. A message that does not fit gets more attempts.
     pub(crate) fn offer_rejected(&mut self, mut takes: impl FnMut(&Arc<Envelope>, &str) -> bool) {
-        if !self.is_tangled {
+        if !self.is_slow_path {
             return;
         }
         for entry in self.entries.iter_mut().filter(|entry| entry.stage == Stage::Rejected) {
-            if takes(&entry.envelope, &entry.why) {
+            if takes(&entry.envelope, &entry.reject_reason) {
                 entry.stage = Stage::Storing;
             } else if entry.evidence == Evidence::Overtaken {
                 (entry.stage, entry.evidence) = (Stage::Waiting, Evidence::Refused { at: self.tick });
@@ -234,15 +244,15 @@ impl Outbox {
         let is_it = |entry: &Entry| entry.stage == Stage::Storing && entry.envelope.id == id;
         let Some(at) = self.entries.iter().position(is_it) else { return };
         if is_stored {
-            self.finish(at, Fate::Moved);
+            self.finish(at, Outcome::DeadLettered);
         } else {
             self.entries[at].stage = Stage::Rejected;
         }
     }
 
     /// Forgets what was delivered early, because the queue is empty, or the target has lost it.
-    pub(crate) fn forget_ahead(&mut self) {
-        self.ahead.clear();
-        self.tried.clear();
+    pub(crate) fn clear_sent_ahead(&mut self) {
+        self.sent_ahead.clear();
+        self.tried_ahead.clear();
     }
 }

@@ -7,10 +7,10 @@ use mqtt::{Message, PacketId};
 
 use super::{Evidence, Outbox};
 use crate::WINDOW;
-use crate::envelope::key_of;
+use crate::envelope::topic_hash;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Wanted {
+pub(super) enum Strategy {
     GoodTopic,
     MostDifferent,
     /// Of any topic, because the bad messages may differ from the good ones only in their payloads.
@@ -20,31 +20,35 @@ pub(super) enum Wanted {
 /// Chooses a message behind the window.
 #[derive(Debug)]
 pub struct Search {
-    wanted: Wanted,
+    strategy: Strategy,
     last_received: Option<PacketId>,
-    known: HashSet<u128>,
+    known_ids: HashSet<u128>,
     /// Topics with an earlier message that is unfinished.
-    open_topics: HashSet<u64>,
+    pending_topics: HashSet<u64>,
     good_topics: HashSet<u64>,
     /// Sorted.
     failed_topics: Vec<Vec<u8>>,
 }
 
 impl Outbox {
-    pub(super) fn search(&self, wanted: Wanted) -> Search {
+    pub(super) fn search(&self, wanted: Strategy) -> Search {
         let held = || self.entries.iter();
-        let ids = held().map(|entry| entry.envelope.id).chain(self.ahead.keys().chain(self.tried.keys()).copied());
+        let ids =
+            held().map(|entry| entry.envelope.id).chain(self.sent_ahead.keys().chain(self.tried_ahead.keys()).copied());
         let failed = held().filter(|entry| entry.evidence != Evidence::None || entry.strikes > 0);
         let failed = failed
             .map(|entry| entry.envelope.message.topic_bytes())
-            .chain(self.tried.values().map(|(_, topic)| topic.as_bytes()));
+            .chain(self.tried_ahead.values().map(|(_, topic)| topic.as_bytes()));
         let mut failed_topics: Vec<_> = failed.map(<[u8]>::to_vec).collect();
         failed_topics.sort_unstable();
         Search {
-            wanted,
+            strategy: wanted,
             last_received: self.last_received,
-            known: ids.collect(),
-            open_topics: held().map(|entry| entry.key).chain(self.tried.values().map(|(key, _)| *key)).collect(),
+            known_ids: ids.collect(),
+            pending_topics: held()
+                .map(|entry| entry.topic_key)
+                .chain(self.tried_ahead.values().map(|(key, _)| *key))
+                .collect(),
             good_topics: self.good_topics.clone(),
             failed_topics,
         }
@@ -58,26 +62,26 @@ impl Search {
         // The queue may not have read the acknowledgements of earlier messages yet.
         let is_behind =
             |(id, last): (PacketId, PacketId)| (1..=WINDOW + 1).contains(&id.get().wrapping_sub(last.get()));
-        if !in_flight.zip(self.last_received).is_none_or(is_behind) || self.known.contains(&id) {
+        if !in_flight.zip(self.last_received).is_none_or(is_behind) || self.known_ids.contains(&id) {
             return None;
         }
-        match self.wanted {
-            Wanted::Newest => Some(u32::MAX),
-            _ if self.open_topics.contains(&key_of(message)) => None,
-            Wanted::GoodTopic => self.good_topics.contains(&key_of(message)).then_some(0),
-            Wanted::MostDifferent => Some(self.resemblance(message)),
+        match self.strategy {
+            Strategy::Newest => Some(u32::MAX),
+            _ if self.pending_topics.contains(&topic_hash(message)) => None,
+            Strategy::GoodTopic => self.good_topics.contains(&topic_hash(message)).then_some(0),
+            Strategy::MostDifferent => Some(self.similarity(message)),
         }
     }
 
     /// Whether the chosen message is the first of its topic, so that it need not be sent again in its turn.
     #[must_use]
     pub fn keeps_order(&self) -> bool {
-        self.wanted != Wanted::Newest
+        self.strategy != Strategy::Newest
     }
 
     /// 0 for a good topic. Otherwise the value grows with the longest prefix that the topic shares with a failed topic.
-    pub(super) fn resemblance(&self, message: &Message) -> u32 {
-        if self.good_topics.contains(&key_of(message)) {
+    pub(super) fn similarity(&self, message: &Message) -> u32 {
+        if self.good_topics.contains(&topic_hash(message)) {
             return 0;
         }
         let topic = message.topic_bytes();

@@ -16,7 +16,7 @@ impl World {
         self.accepted().rev().any(|it| it.payload() == message.payload() && it.topic() == message.topic())
     }
 
-    fn is_letter(&self, message: &Message) -> bool {
+    fn is_dead_letter(&self, message: &Message) -> bool {
         self.local.letters.iter().any(|(_, letter)| letter.payload() == message.payload())
     }
 
@@ -29,7 +29,7 @@ impl World {
         let is_same = |other: &Message| other.payload() == message.payload();
         let has_twin = self.local.queue.iter().any(|(_, other)| is_same(&other.message));
         let came_in = self.local.received.iter().any(|it| is_same(it) && it.topic() == message.topic());
-        let is_elsewhere = self.is_accepted(message) || self.is_letter(message) || has_twin || came_in;
+        let is_elsewhere = self.is_accepted(message) || self.is_dead_letter(message) || has_twin || came_in;
         assert!(is_elsewhere || self.is_expired(message), "{message:?} has disappeared");
     }
 
@@ -54,7 +54,7 @@ impl World {
     pub(super) fn check_delivered(&self) {
         for message in self.published.iter().filter(|message| !is_bad(message)) {
             assert!(
-                self.is_accepted(message) || self.is_letter(message) || self.is_expired(message),
+                self.is_accepted(message) || self.is_dead_letter(message) || self.is_expired(message),
                 "{} is blocked",
                 number_of(message)
             );
@@ -84,7 +84,7 @@ impl World {
 
     /// Every message of a granted subscription arrives, and a QoS 2 message arrives once.
     pub(super) fn check_fetched(&self) {
-        for number in &self.target.owed {
+        for number in &self.target.expected {
             let copies: Vec<_> = self.local.received.iter().filter(|message| number_of(message) == *number).collect();
             let is_letter = self.local.letters.iter().any(|(_, letter)| number_of(letter) == *number);
             assert!(!copies.is_empty() || is_letter, "incoming message {number} is missing");

@@ -2,68 +2,71 @@
 
 use mqtt::Qos;
 
-use super::target::{Manner, Mood};
+use super::target::{Condition, RefusalMode};
 use super::world::World;
 use crate::Kind;
 
-fn publish_here(world: &mut World, has_bad: bool) {
-    let topic = world.random.of(&["out/a", "out/a", "out/b", "out/c", "out/state", "both/a", "both/b"]);
+fn publish_locally(world: &mut World, has_bad: bool) {
+    let topic = world.random.choose(&["out/a", "out/a", "out/b", "out/c", "out/state", "both/a", "both/b"]);
     let topic = if world.settings.takes_batches && topic.starts_with("both/") { "out/d" } else { topic };
     let retain = topic == "out/state" || topic.starts_with("both/");
     let is_bad = has_bad && !retain && world.random.one_in(4);
     let count = if world.random.one_in(8) { 2 + world.random.below(18) } else { 1 };
     for _ in 0..count {
         let mut message = world.new_message(topic, is_bad);
-        (message.retain, message.qos) = (retain, world.random.of(&[Qos::AtMostOnce, Qos::AtLeastOnce]));
+        (message.retain, message.qos) = (retain, world.random.choose(&[Qos::AtMostOnce, Qos::AtLeastOnce]));
         message.expires_at = (!retain && world.random.one_in(20)).then(|| world.now.after_secs(2));
         world.publish(message);
     }
 }
 
-fn publish_there(world: &mut World) {
+fn publish_remotely(world: &mut World) {
     // This broker refuses the topic with five levels.
-    let topic = world.random.of(&["in/a/b", "in/a/x", "in/c/x", "in/secret", "in/a/b/c/d", "both/a", "both/b"]);
+    let topic = world.random.choose(&["in/a/b", "in/a/x", "in/c/x", "in/secret", "in/a/b/c/d", "both/a", "both/b"]);
     let mut message = world.new_message(topic, false);
     message.retain = topic.starts_with("both/");
     message.qos =
-        if message.retain { Qos::AtLeastOnce } else { world.random.of(&[Qos::AtLeastOnce, Qos::ExactlyOnce]) };
+        if message.retain { Qos::AtLeastOnce } else { world.random.choose(&[Qos::AtLeastOnce, Qos::ExactlyOnce]) };
     world.target.publish(&message);
 }
 
-fn history(seed: u64, is_traced: bool) {
+fn run_history(seed: u64, is_traced: bool) {
     let mut world = World::new(seed, seed.is_multiple_of(3));
     world.is_traced = is_traced;
     let is_mqtt = !world.settings.takes_batches;
     // Without refusals, no message has a reason to pass another.
     let has_refusals = !world.random.one_in(4);
-    world.target.manner = world.random.of(&[Manner::Answers, Manner::Answers, Manner::Crashes, Manner::Closes]);
-    world.target.forbids = world.random.one_in(3).then_some("in/secret");
-    world.target_window = world.random.of(&[1, 3, 8]);
+    world.target.refusal_mode =
+        world.random.choose(&[RefusalMode::Answers, RefusalMode::Answers, RefusalMode::Crashes, RefusalMode::Closes]);
+    world.target.forbidden_filter = world.random.one_in(3).then_some("in/secret");
+    world.target_window = world.random.choose(&[1, 3, 8]);
     world.settings.refuses = world.random.one_in(2);
     for _ in 0..5 + world.random.below(40) {
         match world.random.below(24) {
-            0..=7 => publish_here(&mut world, has_refusals),
-            8..=10 if is_mqtt => publish_there(&mut world),
+            0..=7 => publish_locally(&mut world, has_refusals),
+            8..=10 if is_mqtt => publish_remotely(&mut world),
             11 => world.break_connection(),
             12 => world.restart(),
             13 => world.kick(),
             14 | 15 => {
                 let refusing =
                     [Kind::Refused, Kind::Unclear, Kind::Misconfigured, Kind::Later(None), Kind::Later(Some(20_000))];
-                let moods = [Mood::Unreachable, Mood::Silent, Mood::Fails(world.random.of(&refusing))];
-                world.target.mood = if has_refusals { world.random.of(&moods) } else { Mood::Unreachable };
-                if world.target.mood == Mood::Unreachable {
+                let moods =
+                    [Condition::Unreachable, Condition::Silent, Condition::Fails(world.random.choose(&refusing))];
+                world.target.condition =
+                    if has_refusals { world.random.choose(&moods) } else { Condition::Unreachable };
+                if world.target.condition == Condition::Unreachable {
                     world.break_connection();
                 }
             }
-            16 | 17 => world.target.mood = Mood::Healthy,
+            16 | 17 => world.target.condition = Condition::Healthy,
             18 if is_mqtt && world.random.one_in(2) => {
                 world.break_connection();
                 world.run_for(0);
-                world.target.forget();
+                world.target.lose_state();
                 world.break_connection();
                 // A crash at this moment would forget that the target has lost its session.
-                world.target.mood = Mood::Healthy;
+                world.target.condition = Condition::Healthy;
                 world.run_for(200_000);
             }
             19 if has_refusals && world.random.one_in(4) => {
@@ -71,7 +74,7 @@ fn history(seed: u64, is_traced: bool) {
             }
             20 => world.local.is_full = world.random.one_in(3),
             _ => {
-                let millis = world.random.of(&[0, 50, 1000, 5000, 40_000]);
+                let millis = world.random.choose(&[0, 50, 1000, 5000, 40_000]);
                 world.run_for(millis);
             }
         }
@@ -79,7 +82,7 @@ fn history(seed: u64, is_traced: bool) {
             world.step();
         }
     }
-    (world.target.mood, world.local.is_full) = (Mood::Healthy, false);
+    (world.target.condition, world.local.is_full) = (Condition::Healthy, false);
     world.run_for(400_000);
     // The search for good messages slows down behind a run of bad ones.
     for _ in 0..20 {
@@ -98,7 +101,7 @@ fn history(seed: u64, is_traced: bool) {
             world.check_retained();
         }
     }
-    let has_reason = !world.local.queue.is_empty() || is_mqtt && world.target.forbids.is_some();
+    let has_reason = !world.local.queue.is_empty() || is_mqtt && world.target.forbidden_filter.is_some();
     let problem = world.machine.health().problem;
     assert_eq!(problem.is_some(), has_reason, "{problem:?}");
 }
@@ -107,13 +110,13 @@ fn history(seed: u64, is_traced: bool) {
 fn guarantees_hold_in_every_history() {
     let number = |name| std::env::var(name).ok().and_then(|text: String| text.parse::<u64>().ok());
     if let Some(seed) = number("BRIDGE_HISTORY") {
-        return history(seed, true);
+        return run_history(seed, true);
     }
     let first = number("BROKERD_TEST_SEED").unwrap_or(0) % (1 << 40);
     let count = if std::env::var_os("BROKERD_NIGHTLY").is_some() { 10_000 } else { 2000 };
     let run = |half: u64| {
         let seeds = (first..first + count).filter(|seed| seed % 2 == half);
-        seeds.filter(|seed| std::panic::catch_unwind(|| history(*seed, false)).is_err()).take(5).collect::<Vec<_>>()
+        seeds.filter(|seed| std::panic::catch_unwind(|| run_history(*seed, false)).is_err()).take(5).collect::<Vec<_>>()
     };
     let failed = std::thread::scope(|scope| {
         let other = scope.spawn(|| run(1));
@@ -124,6 +127,6 @@ fn guarantees_hold_in_every_history() {
 
 /// Both sides change a retained message at once, and the target then fails for every message.
 #[test]
-fn repair_of_a_retained_message_outlasts_a_failing_target() {
-    history(850_320_107, false);
+fn retained_repair_survives_target_outage() {
+    run_history(850_320_107, false);
 }

@@ -23,7 +23,7 @@ pub(super) const TERMS: LocalTerms = LocalTerms {
     takes_retained: true,
 };
 
-pub(super) enum Packets {
+pub(super) enum LocalPacket {
     Queued(PacketId, Envelope),
     Published(PacketId, Result<(), Failure>),
     Completed(PacketId),
@@ -35,7 +35,7 @@ pub(super) struct Local {
     pub(super) queue: VecDeque<(Option<PacketId>, Envelope)>,
     /// The window, and how many messages are unacknowledged, while the bridge is connected.
     pub(super) connection: Option<(usize, usize)>,
-    pub(super) wire: VecDeque<Packets>,
+    pub(super) wire: VecDeque<LocalPacket>,
     last_id: u16,
     pub(super) letters: Vec<(PacketId, Message)>,
     pub(super) notes: BTreeMap<String, u32>,
@@ -89,7 +89,7 @@ impl Local {
         self.queue.remove(at).unwrap().1
     }
 
-    pub(super) fn take_publish(&mut self, packet: &[u8]) {
+    pub(super) fn handle_publish(&mut self, packet: &[u8]) {
         let Ok(Packet::Publish(publish)) = codec::decode(Version::V5, packet, &TERMS.limits) else {
             panic!("{packet:?}")
         };
@@ -98,7 +98,7 @@ impl Local {
         let id = publish.packet_id.unwrap();
         let is_known = publish.qos == Qos::ExactlyOnce && self.unreleased.contains(&id);
         if self.is_full && !is_known {
-            return self.wire.push_back(Packets::Published(id, Err(Failure::later("full"))));
+            return self.wire.push_back(LocalPacket::Published(id, Err(Failure::later("full"))));
         }
         if !is_known {
             self.unreleased.extend((publish.qos == Qos::ExactlyOnce).then_some(id));
@@ -108,7 +108,7 @@ impl Local {
             }
             self.received.push(message);
         }
-        self.wire.push_back(Packets::Published(id, Ok(())));
+        self.wire.push_back(LocalPacket::Published(id, Ok(())));
     }
 
     /// Gives the machine one packet. Returns whether there was one.
@@ -118,13 +118,13 @@ impl Local {
         {
             let id = self.queue[handed].0.unwrap_or_else(|| self.next_id());
             self.queue[handed].0 = Some(id);
-            self.wire.push_back(Packets::Queued(id, self.queue[handed].1.clone()));
+            self.wire.push_back(LocalPacket::Queued(id, self.queue[handed].1.clone()));
             self.connection = Some((window, handed + 1));
         }
         match self.wire.pop_front() {
-            Some(Packets::Queued(id, envelope)) => machine.queued(Some(id), envelope),
-            Some(Packets::Published(id, result)) => machine.published(id, result),
-            Some(Packets::Completed(id)) => machine.completed(id),
+            Some(LocalPacket::Queued(id, envelope)) => machine.queued(Some(id), envelope),
+            Some(LocalPacket::Published(id, result)) => machine.published(id, result),
+            Some(LocalPacket::Completed(id)) => machine.completed(id),
             None => return false,
         }
         true

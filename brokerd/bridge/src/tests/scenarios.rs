@@ -2,7 +2,7 @@
 
 use mqtt::{Message, Qos};
 
-use super::target::{Manner, Mood};
+use super::target::{Condition, RefusalMode};
 use super::world::World;
 use super::{is_bad, number_of};
 use crate::{Kind, WINDOW};
@@ -22,10 +22,10 @@ fn publish(world: &mut World, topic: &str, is_bad: bool, count: usize) {
 }
 
 #[test]
-fn attempts_slow_down_and_one_alarm_lasts_while_nothing_is_accepted() {
+fn outage_causes_backoff_and_one_alarm() {
     for kind in [Kind::Refused, Kind::Unclear, Kind::Misconfigured, Kind::Later(None)] {
         let mut world = world(true);
-        world.target.mood = Mood::Fails(kind);
+        world.target.condition = Condition::Fails(kind);
         publish(&mut world, "out/a", false, 1500);
         let mut requests = 0;
         for second in 0..180 {
@@ -39,19 +39,22 @@ fn attempts_slow_down_and_one_alarm_lasts_while_nothing_is_accepted() {
             world.target.requests
         );
         assert_eq!((world.local.queue.len(), world.local.letters.len()), (1500, 0));
-        world.target.mood = Mood::Healthy;
+        world.target.condition = Condition::Healthy;
         world.run_for(15_000);
         assert!(world.accepted().map(number_of).eq(1..=1500), "{kind:?}: each once, in order");
     }
 }
 
 #[test]
-fn bad_device_with_more_messages_than_the_window_blocks_nobody() {
-    for (takes_batches, manner) in
-        [(true, Manner::Answers), (false, Manner::Answers), (true, Manner::Crashes), (false, Manner::Closes)]
-    {
+fn bad_messages_beyond_window_do_not_block() {
+    for (takes_batches, manner) in [
+        (true, RefusalMode::Answers),
+        (false, RefusalMode::Answers),
+        (true, RefusalMode::Crashes),
+        (false, RefusalMode::Closes),
+    ] {
         let mut world = world(takes_batches);
-        world.target.manner = manner;
+        world.target.refusal_mode = manner;
         publish(&mut world, "out/bad", true, 2500);
         publish(&mut world, "out/good", false, 20);
         world.run_for(20_000);
@@ -61,13 +64,16 @@ fn bad_device_with_more_messages_than_the_window_blocks_nobody() {
 }
 
 #[test]
-fn bad_device_with_many_topics_delays_good_messages_only_briefly() {
-    for (takes_batches, manner) in
-        [(true, Manner::Answers), (false, Manner::Answers), (true, Manner::Crashes), (false, Manner::Closes)]
-    {
+fn many_bad_topics_delay_good_messages_briefly() {
+    for (takes_batches, manner) in [
+        (true, RefusalMode::Answers),
+        (false, RefusalMode::Answers),
+        (true, RefusalMode::Crashes),
+        (false, RefusalMode::Closes),
+    ] {
         for (topics, burst) in [(20, 40), (20, 2000), (9999, 2000)] {
             let mut world = world(takes_batches);
-            world.target.manner = manner;
+            world.target.refusal_mode = manner;
             for number in 0..burst + 200 {
                 publish(&mut world, &format!("out/bad/{}", number % topics), true, 1);
                 if number >= burst && number % 5 == 0 {
@@ -85,7 +91,7 @@ fn bad_device_with_many_topics_delays_good_messages_only_briefly() {
 #[test]
 fn retry_after_is_respected() {
     let mut world = world(true);
-    world.target.mood = Mood::Fails(Kind::Later(Some(40_000)));
+    world.target.condition = Condition::Fails(Kind::Later(Some(40_000)));
     publish(&mut world, "out/a", false, 1);
     world.run_for(39_000);
     assert_eq!(world.target.requests, 1);
@@ -96,7 +102,7 @@ fn retry_after_is_respected() {
 #[test]
 fn timeout_measures_the_time_without_progress() {
     let mut world = world(false);
-    world.target.mood = Mood::Silent;
+    world.target.condition = Condition::Silent;
     publish(&mut world, "out/a", false, 1);
     for _ in 0..10 {
         world.run_for(29_000);
@@ -108,7 +114,7 @@ fn timeout_measures_the_time_without_progress() {
 }
 
 #[test]
-fn full_dead_letter_queue_follows_when_full() {
+fn full_dead_letter_queue_drops_or_refuses() {
     for refuses in [false, true] {
         let mut world = world(true);
         (world.settings.rejected_bytes, world.settings.refuses) = (1000, refuses);
@@ -124,16 +130,16 @@ fn full_dead_letter_queue_follows_when_full() {
 }
 
 #[test]
-fn retried_letter_stays_until_it_is_accepted() {
+fn retried_dead_letter_stays_until_accepted() {
     let mut world = world(true);
-    world.target.mood = Mood::Fails(Kind::Refused);
+    world.target.condition = Condition::Fails(Kind::Refused);
     publish(&mut world, "out/a", false, 1);
     world.run_for(100);
     world.has_skipped = world.machine.skip(1).is_ok();
-    for (mood, letters) in [(Mood::Fails(Kind::Refused), 1), (Mood::Healthy, 0)] {
+    for (mood, letters) in [(Condition::Fails(Kind::Refused), 1), (Condition::Healthy, 0)] {
         world.run_for(100);
         world.restart();
-        world.target.mood = mood;
+        world.target.condition = mood;
         let id = world.machine.letters(0).unwrap().next().unwrap().1.envelope.id;
         world.machine.retry_letter(id);
         world.run_for(5000);
@@ -142,33 +148,33 @@ fn retried_letter_stays_until_it_is_accepted() {
     assert_eq!(world.accepted().count(), 1);
 }
 
-fn copy(of: &Message, topic: &str) -> Message {
+fn copy_with_topic(of: &Message, topic: &str) -> Message {
     let mut copy = Message::new(topic, of.properties(), of.payload());
     copy.qos = Qos::AtLeastOnce;
     copy
 }
 
 #[test]
-fn answer_with_the_properties_of_its_request_is_no_loop() {
+fn response_with_request_properties_is_no_loop() {
     let mut world = world(false);
     let request = world.new_message("in/a/b", false);
     world.target.publish(&request);
     world.run_for(100);
-    world.publish(copy(&world.local.received[0], "out/answer"));
+    world.publish(copy_with_topic(&world.local.received[0], "out/answer"));
     world.run_for(100);
     assert_eq!(world.accepted().count(), 1);
 }
 
 /// Another bridge returns each message from the target, with the same topic or with a longer one.
 #[test]
-fn loops_end() {
+fn forwarding_loops_terminate() {
     for (suffix, rounds) in [("", 1), ("/again", 2)] {
         let mut world = world(false);
         publish(&mut world, "out/a", false, 1);
         for round in 0..10 {
             world.run_for(100);
             let Some(last) = world.accepted().nth(round).cloned() else { break };
-            let back = copy(&last, &format!("{}{suffix}", last.topic()));
+            let back = copy_with_topic(&last, &format!("{}{suffix}", last.topic()));
             world.local.received.push(back.clone());
             world.publish(back);
         }
@@ -177,7 +183,7 @@ fn loops_end() {
 }
 
 #[test]
-fn overlapping_lines_fetch_a_message_once() {
+fn overlapping_subscriptions_cause_no_duplicates() {
     let mut world = world(false);
     for topic in ["in/a/x", "in/a/b"] {
         let message = world.new_message(topic, false);
@@ -189,7 +195,7 @@ fn overlapping_lines_fetch_a_message_once() {
 }
 
 #[test]
-fn changed_line_fetches_retained_messages_and_a_restart_does_not() {
+fn only_changed_topic_line_refetches_retained() {
     let mut world = world(false);
     let mut message = world.new_message("in/c/x", false);
     message.retain = true;
@@ -204,7 +210,7 @@ fn changed_line_fetches_retained_messages_and_a_restart_does_not() {
 }
 
 #[test]
-fn retained_messages_return_after_this_broker_has_lost_them() {
+fn lost_retained_messages_are_fetched_back() {
     let mut world = world(false);
     let mut message = world.new_message("both/a", false);
     message.retain = true;

@@ -9,7 +9,7 @@ use super::{is_bad, number_of};
 use crate::{Failure, Incoming, Kind, Machine};
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(super) enum Mood {
+pub(super) enum Condition {
     #[default]
     Healthy,
     Unreachable,
@@ -20,14 +20,14 @@ pub(super) enum Mood {
 
 /// How the target refuses a bad message, or a forbidden subscription.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(super) enum Manner {
+pub(super) enum RefusalMode {
     #[default]
     Answers,
     Crashes,
     Closes,
 }
 
-pub(super) enum Packets {
+pub(super) enum TargetPacket {
     Answer(Vec<u64>, Result<(), Failure>),
     SubAck(bool),
     Pong,
@@ -46,12 +46,12 @@ enum Stage {
 
 #[derive(Default)]
 pub(super) struct Target {
-    pub(super) mood: Mood,
-    pub(super) manner: Manner,
+    pub(super) condition: Condition,
+    pub(super) refusal_mode: RefusalMode,
     pub(super) is_connected: bool,
     pub(super) has_session: bool,
-    pub(super) forbids: Option<&'static str>,
-    pub(super) wire: VecDeque<Packets>,
+    pub(super) forbidden_filter: Option<&'static str>,
+    pub(super) wire: VecDeque<TargetPacket>,
     /// Maps each filter to its Subscription Identifier.
     pub(super) subscriptions: BTreeMap<String, u32>,
     queue: Vec<(PacketId, Vec<u32>, Message, Stage)>,
@@ -65,7 +65,7 @@ pub(super) struct Target {
     /// Topics whose update was still queued here when the bridge's update was accepted. The manual exempts them.
     pub(super) overtaken: BTreeSet<String>,
     /// The numbers of the messages that the bridge must fetch.
-    pub(super) owed: BTreeSet<u64>,
+    pub(super) expected: BTreeSet<u64>,
 }
 
 impl Target {
@@ -79,9 +79,9 @@ impl Target {
     }
 
     /// A restart without a store.
-    pub(super) fn forget(&mut self) {
+    pub(super) fn lose_state(&mut self) {
         for (_, _, message, _) in std::mem::take(&mut self.queue) {
-            self.owed.remove(&number_of(&message));
+            self.expected.remove(&number_of(&message));
         }
         (self.has_session, self.last_id) = (false, 0);
         self.subscriptions.clear();
@@ -90,19 +90,19 @@ impl Target {
 
     fn hang_up(&mut self) {
         self.is_connected = false;
-        self.wire.push_back(Packets::Close);
+        self.wire.push_back(TargetPacket::Close);
     }
 
-    pub(super) fn take(&mut self, numbers: Vec<u64>, messages: Vec<Message>) {
+    pub(super) fn handle_request(&mut self, numbers: Vec<u64>, messages: Vec<Message>) {
         self.requests += 1;
-        self.pump();
-        let result = match (self.mood, messages.iter().any(is_bad).then_some(self.manner)) {
+        self.flush();
+        let result = match (self.condition, messages.iter().any(is_bad).then_some(self.refusal_mode)) {
             _ if !self.is_connected => None,
-            (Mood::Fails(kind), _) => Some(Err(Failure::new(kind, "outage"))),
-            (Mood::Silent | Mood::Unreachable, _) => None,
-            (_, Some(Manner::Answers)) => Some(Err(Failure::new(Kind::Refused, "bad"))),
-            (_, Some(Manner::Crashes)) => Some(Err(Failure::new(Kind::Unclear, "bad"))),
-            (_, Some(Manner::Closes)) => {
+            (Condition::Fails(kind), _) => Some(Err(Failure::new(kind, "outage"))),
+            (Condition::Silent | Condition::Unreachable, _) => None,
+            (_, Some(RefusalMode::Answers)) => Some(Err(Failure::new(Kind::Refused, "bad"))),
+            (_, Some(RefusalMode::Crashes)) => Some(Err(Failure::new(Kind::Unclear, "bad"))),
+            (_, Some(RefusalMode::Closes)) => {
                 self.hang_up();
                 None
             }
@@ -120,7 +120,7 @@ impl Target {
             }
             self.attempts.push((message, result == Some(Ok(()))));
         }
-        self.wire.extend(result.map(|result| Packets::Answer(numbers, result)));
+        self.wire.extend(result.map(|result| TargetPacket::Answer(numbers, result)));
     }
 
     /// Another client publishes. As mosquitto does, the target sends a copy for each subscription.
@@ -130,7 +130,7 @@ impl Target {
         }
         let matching = self.subscriptions.iter().filter(|(filter, _)| topic::matches(filter, message.topic()));
         for identifier in matching.map(|(_, identifier)| *identifier).collect::<Vec<_>>() {
-            self.owed.insert(number_of(message));
+            self.expected.insert(number_of(message));
             self.enqueue(message.clone(), identifier);
         }
     }
@@ -143,12 +143,12 @@ impl Target {
     }
 
     pub(super) fn subscribe(&mut self, filter: String, retained: RetainHandling, identifier: u32) {
-        match (self.forbids == Some(&*filter), self.manner) {
+        match (self.forbidden_filter == Some(&*filter), self.refusal_mode) {
             _ if !self.is_connected => {}
-            (true, Manner::Closes) => self.hang_up(),
-            (true, _) => self.wire.push_back(Packets::SubAck(false)),
+            (true, RefusalMode::Closes) => self.hang_up(),
+            (true, _) => self.wire.push_back(TargetPacket::SubAck(false)),
             (false, _) => {
-                self.wire.push_back(Packets::SubAck(true));
+                self.wire.push_back(TargetPacket::SubAck(true));
                 let is_new = self.subscriptions.insert(filter.clone(), identifier).is_none();
                 let all = self.retained.values().filter(|message| topic::matches(&filter, message.topic()));
                 for message in all.filter(|_| is_new || retained == RetainHandling::Always).cloned().collect::<Vec<_>>()
@@ -159,7 +159,7 @@ impl Target {
         }
     }
 
-    pub(super) fn take_answer(&mut self, kind: AckKind, id: PacketId) {
+    pub(super) fn handle_ack(&mut self, kind: AckKind, id: PacketId) {
         let Some(at) = self.queue.iter().position(|one| one.0 == id).filter(|_| self.is_connected) else { return };
         let is_qos2 = self.queue[at].2.qos == Qos::ExactlyOnce;
         match (kind, self.queue[at].3) {
@@ -171,11 +171,11 @@ impl Target {
     }
 
     /// Sends the queued packets that its window of five messages allows.
-    pub(super) fn pump(&mut self) {
+    pub(super) fn flush(&mut self) {
         for (id, ids, message, stage) in self.queue.iter_mut().take(5).filter(|_| self.is_connected) {
             if *stage == Stage::Queued {
                 let (packet_id, subscription_ids, message) = (Some(*id), ids.clone(), message.clone());
-                self.wire.push_back(Packets::Publish(Incoming {
+                self.wire.push_back(TargetPacket::Publish(Incoming {
                     packet_id,
                     is_repeated: false,
                     subscription_ids,
@@ -183,7 +183,7 @@ impl Target {
                 }));
                 *stage = Stage::Sent;
             } else if *stage == Stage::Received {
-                self.wire.push_back(Packets::Release(*id));
+                self.wire.push_back(TargetPacket::Release(*id));
                 *stage = Stage::Released;
             }
         }
@@ -191,17 +191,21 @@ impl Target {
 
     /// Gives the machine one packet. Returns whether there was one.
     pub(super) fn step(&mut self, machine: &mut Machine) -> bool {
-        self.pump();
-        if matches!(self.wire.front(), Some(Packets::Publish(_) | Packets::Release(_))) && !machine.reads_target() {
+        self.flush();
+        if matches!(self.wire.front(), Some(TargetPacket::Publish(_) | TargetPacket::Release(_)))
+            && !machine.reads_target()
+        {
             return false;
         }
         match self.wire.pop_front() {
-            Some(Packets::Answer(numbers, result)) => machine.answered(&numbers, result),
-            Some(Packets::SubAck(is_granted)) => machine.subscribed(if is_granted { Ok(()) } else { Err("forbidden") }),
-            Some(Packets::Pong) => machine.ponged(),
-            Some(Packets::Publish(incoming)) => machine.received(incoming),
-            Some(Packets::Release(id)) => machine.released(id),
-            Some(Packets::Close) => {
+            Some(TargetPacket::Answer(numbers, result)) => machine.answered(&numbers, result),
+            Some(TargetPacket::SubAck(is_granted)) => {
+                machine.subscribed(if is_granted { Ok(()) } else { Err("forbidden") })
+            }
+            Some(TargetPacket::Pong) => machine.ponged(),
+            Some(TargetPacket::Publish(incoming)) => machine.received(incoming),
+            Some(TargetPacket::Release(id)) => machine.released(id),
+            Some(TargetPacket::Close) => {
                 self.close();
                 machine.disconnected(Failure::new(Kind::Unclear, "closed"));
             }

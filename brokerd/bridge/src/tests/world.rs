@@ -6,7 +6,7 @@ use mqtt::bridge_topic::BridgeTopic;
 use mqtt::{Message, Time};
 
 use super::local::{self, Local};
-use super::target::{Mood, Packets, Target};
+use super::target::{Condition, Target, TargetPacket};
 use super::{Random, message};
 use crate::{Action, Direction, Failure, Machine, Marks, Outgoing, QueueLength, Settings, Terms};
 
@@ -78,7 +78,7 @@ impl World {
     pub(super) fn break_connection(&mut self) {
         if self.target.is_connected {
             self.target.is_connected = false;
-            self.target.wire = [Packets::Close].into();
+            self.target.wire = [TargetPacket::Close].into();
         }
     }
 
@@ -87,7 +87,7 @@ impl World {
             self.local.close();
             self.machine.queue_closed("kicked".into());
             // The driver's writes to the closed connection go nowhere.
-            self.act();
+            self.run_actions();
         }
     }
 
@@ -101,12 +101,12 @@ impl World {
         self.local.publish(message, self.published.len() as u128 | 1 << 100);
     }
 
-    pub(super) fn count(&mut self) {
+    pub(super) fn report_length(&mut self) {
         let (waiting, is_replaying) = (self.local.queue.len() as u64, self.local.connection.is_none());
         self.machine.counted(QueueLength { waiting, dropped: 0, is_replaying });
     }
 
-    fn act(&mut self) {
+    fn run_actions(&mut self) {
         while let Some(action) = self.machine.poll() {
             self.perform(action);
         }
@@ -115,10 +115,10 @@ impl World {
     /// Delivers one event from a random source. Returns whether there was one.
     pub(super) fn step(&mut self) -> bool {
         self.machine.advance(self.now, self.now.0);
-        self.act();
+        self.run_actions();
         if self.machine.wants_count() {
-            self.count();
-            self.act();
+            self.report_length();
+            self.run_actions();
         }
         let first = self.random.below(3);
         let has_stepped = (first..first + 3).any(|source| match source % 3 {
@@ -126,7 +126,7 @@ impl World {
             1 => self.target.step(&mut self.machine),
             _ => self.jobs.pop_front().map(|job| self.finish(job)).is_some(),
         });
-        self.act();
+        self.run_actions();
         has_stepped
     }
 
@@ -137,7 +137,7 @@ impl World {
             if self.step() {
                 continue;
             }
-            self.count();
+            self.report_length();
             if self.step() {
                 continue;
             }
@@ -149,7 +149,7 @@ impl World {
         panic!("the bridge never rests");
     }
 
-    fn on_the_wire(&self, outgoing: &Outgoing) -> Message {
+    fn wire_message(&self, outgoing: &Outgoing) -> Message {
         let (source, mut properties) = (&outgoing.envelope.message, Vec::new());
         self.settings.marks.write(Direction::Out, source, &outgoing.topic, &mut properties);
         let mut message = Message::new(&outgoing.topic, &properties, source.payload());
@@ -159,7 +159,7 @@ impl World {
 
     fn perform(&mut self, action: Action) {
         if self.is_traced {
-            println!("{} ms, {:?}: {action:?}", self.now.0, self.target.mood);
+            println!("{} ms, {:?}: {action:?}", self.now.0, self.target.condition);
         }
         let is_open = self.local.connection.is_some();
         match action {
@@ -170,8 +170,8 @@ impl World {
             Action::Send(all) if all.is_empty() => {}
             Action::Send(all) => {
                 for part in all.chunks(if self.settings.takes_batches { all.len() } else { 1 }) {
-                    let messages = part.iter().map(|outgoing| self.on_the_wire(outgoing)).collect();
-                    self.target.take(part.iter().map(|outgoing| outgoing.number).collect(), messages);
+                    let messages = part.iter().map(|outgoing| self.wire_message(outgoing)).collect();
+                    self.target.handle_request(part.iter().map(|outgoing| outgoing.number).collect(), messages);
                 }
             }
             Action::Subscribe { filter, retained, identifier, .. } => {
@@ -179,10 +179,10 @@ impl World {
             }
             Action::Unsubscribe(filter) => drop(self.target.subscriptions.remove(&filter)),
             Action::Ping => {
-                self.target.pump();
-                self.target.wire.extend(self.target.is_connected.then_some(Packets::Pong));
+                self.target.flush();
+                self.target.wire.extend(self.target.is_connected.then_some(TargetPacket::Pong));
             }
-            Action::Answer(kind, id) => self.target.take_answer(kind, id),
+            Action::Answer(kind, id) => self.target.handle_ack(kind, id),
             Action::CloseQueue => {
                 self.local.close();
                 self.jobs.retain(|job| !matches!(job, Action::OpenQueue { .. }));
@@ -198,10 +198,10 @@ impl World {
             }
             Action::Note(note) if note.fingerprint == 0 => drop(self.local.notes.remove(&note.filter)),
             Action::Note(note) => drop(self.local.notes.insert(note.filter, note.fingerprint)),
-            Action::Publish(packet) if is_open => self.local.take_publish(&packet),
+            Action::Publish(packet) if is_open => self.local.handle_publish(&packet),
             Action::Release(id) if is_open => {
                 self.local.unreleased.remove(&id);
-                self.local.wire.push_back(local::Packets::Completed(id));
+                self.local.wire.push_back(local::LocalPacket::Completed(id));
             }
             Action::ReleaseAll => self.local.unreleased.clear(),
             Action::AcknowledgeLetter(id) => self.local.letters.retain(|(given, _)| *given != id),
@@ -218,11 +218,11 @@ impl World {
 
     fn finish(&mut self, job: Action) {
         match job {
-            Action::Connect { .. } if self.target.mood == Mood::Unreachable => {
+            Action::Connect { .. } if self.target.condition == Condition::Unreachable => {
                 self.machine.connect_failed(Failure::later("unreachable"), false);
             }
             Action::Connect { greets: true, .. }
-                if self.settings.takes_batches && self.target.mood != Mood::Healthy =>
+                if self.settings.takes_batches && self.target.condition != Condition::Healthy =>
             {
                 self.machine.connect_failed(Failure::later("no greeting"), true);
             }

@@ -14,30 +14,30 @@ use tokio::time::{Instant, sleep, sleep_until};
 
 use super::engine::Announcement;
 use super::rows::SHARDS;
-use super::scan::{Order, Page};
-use super::wire::{PAGE, id_pages, to_wire};
-use super::{Claims, MAX_NEWS};
+use super::scan::{Page, ScanRequest};
+use super::wire::{PAGE_ITEMS, id_pages, to_wire};
+use super::{Claims, MAX_EVENTS};
 
 /// The deadline for one page. A registrar informs the previous owners before it answers.
 const TIMEOUT: Duration = Duration::from_secs(5);
 /// The backoff after an unanswered page. It starts short, because the link to a new peer opens quickly and this node is
 /// not ready until then.
-const RETRY_GAPS: std::ops::RangeInclusive<Duration> = Duration::from_millis(50)..=Duration::from_secs(1);
+const RETRY_DELAYS: std::ops::RangeInclusive<Duration> = Duration::from_millis(50)..=Duration::from_secs(1);
 
 pub(super) enum ClaimEvent {
     Released(Owned),
     /// The will was sent or deleted.
     Withdrawn(Owned),
-    Waits(LastWill),
+    WillDelayed(LastWill),
     /// Dropped once all earlier events have been reported once.
-    Asked(oneshot::Sender<()>),
+    Flush(oneshot::Sender<()>),
 }
 
-enum Stopped {
+enum Interrupted {
     /// The view has changed, or this is the first contact with the peer: start again.
-    Overtaken,
+    Outdated,
     /// The peer did not answer, or has lost its state: start again after a delay.
-    Silent,
+    NoResponse,
 }
 
 impl Claims {
@@ -46,36 +46,36 @@ impl Claims {
         let claims = Arc::downgrade(self);
         self.runtime.spawn(brokerd_base::boxed(async move {
             sleep(delay).await;
-            let mut gap = *RETRY_GAPS.start();
+            let mut gap = *RETRY_DELAYS.start();
             while let Some(claims) = claims.upgrade() {
                 let Some(next) = claims.engine.lock().next_announcement(&peer) else {
                     return;
                 };
                 match claims.announce(&peer, &next).await {
-                    Ok(()) => claims.engine.lock().announced_to(&peer, next),
-                    Err(Stopped::Overtaken) => {}
-                    Err(Stopped::Silent) => {
+                    Ok(()) => claims.engine.lock().mark_announced(&peer, next),
+                    Err(Interrupted::Outdated) => {}
+                    Err(Interrupted::NoResponse) => {
                         sleep(gap).await;
-                        gap = (gap * 2).min(*RETRY_GAPS.end());
+                        gap = (gap * 2).min(*RETRY_DELAYS.end());
                     }
                 }
             }
         }));
     }
 
-    async fn announce(self: &Arc<Self>, peer: &str, what: &Announcement) -> Result<(), Stopped> {
+    async fn announce(self: &Arc<Self>, peer: &str, what: &Announcement) -> Result<(), Interrupted> {
         // Without workers this node owns nothing yet, and must not report a complete announcement.
-        self.owners.get().ok_or(Stopped::Silent)?;
+        self.owners.get().ok_or(Interrupted::NoResponse)?;
         // An empty page fetches the time since which the peer tracks this node. A view change does not need it, so all
         // announcers then request their pages at the same moment and share one scan.
         if what.base.is_none() {
             self.announce_page(peer, what, Vec::new()).await?;
         }
         let (pages, mut pages_rx) = mpsc::channel(1);
-        let order = Order { peer: peer.to_owned(), view: what.view.clone(), base: what.base.clone(), pages };
-        self.scans.send(order).await.map_err(|_| Stopped::Silent)?;
+        let order = ScanRequest { peer: peer.to_owned(), view: what.view.clone(), base: what.base.clone(), pages };
+        self.scans.send(order).await.map_err(|_| Interrupted::NoResponse)?;
         loop {
-            match pages_rx.recv().await.ok_or(Stopped::Overtaken)? {
+            match pages_rx.recv().await.ok_or(Interrupted::Outdated)? {
                 Page::Owned(page) => self.announce_page(peer, what, page).await?,
                 Page::Wills(page) => self.announce_will_page(peer, what, &page).await?,
                 Page::End => break,
@@ -83,13 +83,13 @@ impl Claims {
         }
         let done = {
             let engine = self.engine.lock();
-            let (wanted, instance) = (engine.wants(peer), engine.instance);
-            AnnounceDone { view: what.view.hash, wanted, instance, to: what.to }
+            let (wanted, instance) = (engine.needs_announcement(peer), engine.instance);
+            AnnounceDone { view: what.view.hash, wanted, instance, to: what.peer_since }
         };
-        if self.ask(peer, request::What::AnnounceDone(done), Instant::now() + TIMEOUT).await.is_none() {
+        if self.call(peer, request::What::AnnounceDone(done), Instant::now() + TIMEOUT).await.is_none() {
             // The peer may have received this message and dropped rows that are not its own in this view.
-            let _ = self.engine.lock().distrust(peer);
-            return Err(Stopped::Silent);
+            let _ = self.engine.lock().reset_announced(peer);
+            return Err(Interrupted::NoResponse);
         }
         Ok(())
     }
@@ -99,33 +99,33 @@ impl Claims {
         peer: &str,
         what: &Announcement,
         page: &[LastWill],
-    ) -> Result<(), Stopped> {
+    ) -> Result<(), Interrupted> {
         if *self.engine.lock().view() != *what.view {
-            return Err(Stopped::Overtaken);
+            return Err(Interrupted::Outdated);
         }
         let until = Instant::now() + TIMEOUT;
-        if self.entrust_to(peer, page, until).await { Ok(()) } else { Err(Stopped::Silent) }
+        if self.replicate_to(peer, page, until).await { Ok(()) } else { Err(Interrupted::NoResponse) }
     }
 
-    async fn announce_page(&self, peer: &str, what: &Announcement, page: Vec<Owned>) -> Result<(), Stopped> {
+    async fn announce_page(&self, peer: &str, what: &Announcement, page: Vec<Owned>) -> Result<(), Interrupted> {
         if *self.engine.lock().view() != *what.view {
-            return Err(Stopped::Overtaken);
+            return Err(Interrupted::Outdated);
         }
-        let owned = self.engine.lock().to_wire(page);
+        let owned = self.engine.lock().encode_owned(page);
         let announce = request::What::Announce(Announce { owned });
-        let answer = self.ask(peer, announce, Instant::now() + TIMEOUT).await;
+        let answer = self.call(peer, announce, Instant::now() + TIMEOUT).await;
         let Some(reply::What::Announced(Announced { stale, since })) = answer else {
-            return Err(Stopped::Silent);
+            return Err(Interrupted::NoResponse);
         };
-        if since != what.to {
-            self.engine.lock().meet(peer, since);
+        if since != what.peer_since {
+            self.engine.lock().set_peer_since(peer, since);
             // Start again at once on first contact. Pause for a peer that keeps changing, to avoid a busy loop.
-            return Err(if what.to == 0 { Stopped::Overtaken } else { Stopped::Silent });
+            return Err(if what.peer_since == 0 { Interrupted::Outdated } else { Interrupted::NoResponse });
         }
-        let stale = self.engine.lock().take_from_wire(stale);
+        let stale = self.engine.lock().decode_owned(stale);
         for Owned { client_id, epoch, .. } in stale {
             if self.clock.merge(epoch.0).is_ok() {
-                self.supersede_here(&client_id, Loss { epoch, ..Loss::default() }).await;
+                self.supersede_local(&client_id, Loss { epoch, ..Loss::default() }).await;
             }
         }
         Ok(())
@@ -135,8 +135,8 @@ impl Claims {
     /// peer does not answer.
     pub async fn await_announced(&self) {
         let until = Instant::now() + TIMEOUT;
-        while !self.engine.lock().is_known() && Instant::now() < until {
-            sleep(*RETRY_GAPS.start()).await;
+        while !self.engine.lock().is_announced() && Instant::now() < until {
+            sleep(*RETRY_DELAYS.start()).await;
         }
     }
 
@@ -170,29 +170,29 @@ impl Claims {
 struct UnconfirmedEnds {
     ended: VecDeque<Owned>,
     /// The earliest time for the next attempt. `None` means at once.
-    again: Option<Instant>,
+    retry_at: Option<Instant>,
 }
 
 impl UnconfirmedEnds {
     /// Returns how many sessions did not fit.
-    fn keep(&mut self, mut owned: Vec<Owned>) -> usize {
-        let beyond = (self.ended.len() + owned.len()).saturating_sub(MAX_NEWS);
+    fn push(&mut self, mut owned: Vec<Owned>) -> usize {
+        let beyond = (self.ended.len() + owned.len()).saturating_sub(MAX_EVENTS);
         owned.truncate(owned.len() - beyond);
         self.ended.extend(owned);
-        self.again = Some(Instant::now() + *RETRY_GAPS.end());
+        self.retry_at = Some(Instant::now() + *RETRY_DELAYS.end());
         beyond
     }
 
     async fn due(&self) {
-        match self.again {
+        match self.retry_at {
             _ if self.ended.is_empty() => std::future::pending().await,
             Some(again) => sleep_until(again).await,
             None => {}
         }
     }
 
-    fn page(&mut self) -> impl Iterator<Item = Owned> {
-        self.ended.drain(..self.ended.len().min(PAGE))
+    fn take_page(&mut self) -> impl Iterator<Item = Owned> {
+        self.ended.drain(..self.ended.len().min(PAGE_ITEMS))
     }
 }
 
@@ -203,8 +203,8 @@ pub(super) async fn report_events(claims: Weak<Claims>, mut news: mpsc::Receiver
     loop {
         tokio::select! {
             biased;
-            () = unconfirmed.due() => batch.extend(unconfirmed.page().map(ClaimEvent::Released)),
-            count = news.recv_many(&mut batch, PAGE) => if count == 0 { return },
+            () = unconfirmed.due() => batch.extend(unconfirmed.take_page().map(ClaimEvent::Released)),
+            count = news.recv_many(&mut batch, PAGE_ITEMS) => if count == 0 { return },
         }
         let Some(claims) = claims.upgrade() else { return };
         let view = claims.engine.lock().view();
@@ -219,14 +219,14 @@ pub(super) async fn report_events(claims: Weak<Claims>, mut news: mpsc::Receiver
                         withdrawn.entry(executor).or_default().push(owned);
                     }
                 }
-                ClaimEvent::Waits(will) => waiting.push(will),
-                ClaimEvent::Asked(by) => asked.push(by),
+                ClaimEvent::WillDelayed(will) => waiting.push(will),
+                ClaimEvent::Flush(by) => asked.push(by),
             }
         }
         for (registrar, owned) in ended {
             let untold = claims.release_at(registrar, owned).await;
             if !untold.is_empty() {
-                let given_up = unconfirmed.keep(untold);
+                let given_up = unconfirmed.push(untold);
                 claims.counters.lock().add(Metric::ClaimsLeft, given_up as u64);
             }
         }
@@ -234,7 +234,7 @@ pub(super) async fn report_events(claims: Weak<Claims>, mut news: mpsc::Receiver
         for (executor, owned) in withdrawn {
             claims.withdraw_from(executor, owned).await;
         }
-        claims.entrust_now(waiting).await;
+        claims.replicate_wills(waiting).await;
     }
 }
 
@@ -242,7 +242,7 @@ impl Claims {
     /// Completes when earlier events have been reported to other nodes, or an attempt has failed.
     pub(crate) async fn await_reports(&self) {
         let (asked_tx, asked_rx) = oneshot::channel();
-        if self.news.send(ClaimEvent::Asked(asked_tx)).await.is_ok() {
+        if self.events.send(ClaimEvent::Flush(asked_tx)).await.is_ok() {
             let _ = asked_rx.await;
         }
     }
@@ -250,17 +250,17 @@ impl Claims {
     /// Returns the sessions to report again. Either the registrar did not answer, or an announcement is in progress.
     /// The announcement may contain these sessions and arrive after this report.
     async fn release_at(self: &Arc<Self>, registrar: &str, mut owned: Vec<Owned>) -> Vec<Owned> {
-        self.engine.lock().ends.note_own(&owned);
+        self.engine.lock().ended.record_local(&owned);
         if registrar == self.node {
             let lost = self.engine.lock().release(registrar, &owned);
-            self.tell_all(lost).await;
+            self.notify_all(lost).await;
             return Vec::new();
         }
         let mut told = 0;
         for page in id_pages(&owned) {
             let is_last_word = !self.engine.lock().is_announcing(registrar);
             let release = request::What::Release(Release { owned: to_wire(page.to_vec()) });
-            let is_heard = self.ask(registrar, release, Instant::now() + self.timeout()).await.is_some();
+            let is_heard = self.call(registrar, release, Instant::now() + self.timeout()).await.is_some();
             if !(is_heard && is_last_word) {
                 break; // wait for a silent node once, not once per page
             }

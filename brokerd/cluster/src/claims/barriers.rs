@@ -10,7 +10,7 @@ use tokio::task::JoinSet;
 use tokio::time::Instant;
 
 use super::Claims;
-use super::moving::HAND_OVER;
+use super::moving::DRAIN_TIMEOUT;
 
 /// For each node with a barrier in progress, the moves that wait for the next one. A dropped sender means failure.
 pub(super) type Barriers = HashMap<String, Vec<oneshot::Sender<()>>>;
@@ -27,7 +27,7 @@ impl Claims {
     }
 
     async fn run_barriers(self: Arc<Self>, node: String) {
-        while let Some(moves) = self.next_moves(&node) {
+        while let Some(moves) = self.take_waiters(&node) {
             if !self.drain_members(&node).await {
                 // The later moves fail too. A failover may be waiting for them.
                 self.barriers.lock().remove(&node);
@@ -39,7 +39,7 @@ impl Claims {
         }
     }
 
-    fn next_moves(&self, node: &str) -> Option<Vec<oneshot::Sender<()>>> {
+    fn take_waiters(&self, node: &str) -> Option<Vec<oneshot::Sender<()>>> {
         let mut barriers = self.barriers.lock();
         let (node, moves) = barriers.remove_entry(node).filter(|(_, moves)| !moves.is_empty())?;
         barriers.insert(node, Vec::new());
@@ -48,10 +48,10 @@ impl Claims {
 
     async fn drain_members(self: &Arc<Self>, node: &str) -> bool {
         let others: Vec<String> = self.engine.lock().others().map(str::to_owned).collect();
-        let (mut drains, until) = (JoinSet::new(), Instant::now() + self.timeout() + HAND_OVER);
+        let (mut drains, until) = (JoinSet::new(), Instant::now() + self.timeout() + DRAIN_TIMEOUT);
         for member in others {
             let (claims, drain) = (self.clone(), request::What::Drain(Drain { node: node.to_owned() }));
-            drains.spawn(brokerd_base::boxed(async move { claims.ask(&member, drain, until).await }));
+            drains.spawn(brokerd_base::boxed(async move { claims.call(&member, drain, until).await }));
         }
         let mut is_drained = self.on_drain(node).await;
         while is_drained && let Some(answer) = drains.join_next().await {

@@ -48,7 +48,7 @@ pub(super) struct Batch {
 }
 
 impl Batch {
-    fn of(kind: Kind, sessions: Vec<Owned>) -> Self {
+    fn new(kind: Kind, sessions: Vec<Owned>) -> Self {
         Self { kind: kind.into(), sessions: to_wire(sessions), ..Self::default() }
     }
 }
@@ -66,7 +66,7 @@ impl Claims {
     }
 
     /// The error is [`Moved::No`] if the node has refused the request.
-    async fn ask_batch(&self, node: &str, request: Batch, timeout: Duration) -> Result<Batch, Moved> {
+    async fn send_batch(&self, node: &str, request: Batch, timeout: Duration) -> Result<Batch, Moved> {
         let counts = (request.sessions.len(), request.fetches.len());
         let answer = match node == self.node {
             true => self.on_batch(node, request).await.unwrap_or_default(),
@@ -96,12 +96,12 @@ impl Claims {
                 };
                 answer.results = workers.take(from.to_owned(), sessions).await.into_iter().map(code).collect();
             }
-            Kind::Claim if self.await_proof(Instant::now() + STEP_TIMEOUT / 4).await && !self.lacks_proof() => {
+            Kind::Claim if self.await_sync(Instant::now() + STEP_TIMEOUT / 4).await && !self.may_miss_sessions() => {
                 let grant = |one| self.engine.lock().reassign(from, one).unwrap_or_default().0;
                 answer.results = sessions.into_iter().map(grant).collect();
             }
             Kind::Fetch => {
-                answer.pages = write(workers.pages(fetches.into_iter().map(fetching::from_wire).collect()).await)
+                answer.pages = encode_pages(workers.pages(fetches.into_iter().map(fetching::from_wire).collect()).await)
             }
             Kind::Delete => {
                 answer.results =
@@ -113,9 +113,9 @@ impl Claims {
     }
 }
 
-fn write(pages: Vec<Fetched>) -> Vec<pb::Page> {
+fn encode_pages(pages: Vec<Fetched>) -> Vec<pb::Page> {
     let mut bytes = 0;
-    let write_one = |fetched| match fetching::write(fetched) {
+    let write_one = |fetched| match fetching::encode_page(fetched) {
         reply::What::Page(page) if bytes < MAX_BYTES => {
             bytes += page.encoded_len();
             page
@@ -135,7 +135,7 @@ impl batch::Peers for Claims {
                 1 => Moved::Yes,
                 _ => Moved::Unknown,
             };
-            let answer = self.ask_batch(&to, Batch::of(Kind::Offer, sessions), OFFER_TIMEOUT).await;
+            let answer = self.send_batch(&to, Batch::new(Kind::Offer, sessions), OFFER_TIMEOUT).await;
             answer.map_or_else(|moved| vec![moved; count], |answer| answer.results.into_iter().map(read).collect())
         })
     }
@@ -151,7 +151,7 @@ impl batch::Peers for Claims {
             for (registrar, (places, part)) in parts {
                 let (Some(claims), registrar) = (self.this.upgrade(), registrar.to_owned()) else { break };
                 let ask = async move {
-                    (places, claims.ask_batch(&registrar, Batch::of(Kind::Claim, part), STEP_TIMEOUT).await)
+                    (places, claims.send_batch(&registrar, Batch::new(Kind::Claim, part), STEP_TIMEOUT).await)
                 };
                 asked.spawn_on(brokerd_base::boxed(ask), &self.runtime);
             }
@@ -171,16 +171,22 @@ impl batch::Peers for Claims {
 
     fn fetch(&self, from: String, fetches: Vec<Fetch>) -> Boxed<'_, Option<Vec<Fetched>>> {
         let request =
-            Batch { fetches: fetches.iter().map(fetching::to_wire).collect(), ..Batch::of(Kind::Fetch, Vec::new()) };
+            Batch { fetches: fetches.iter().map(fetching::to_wire).collect(), ..Batch::new(Kind::Fetch, Vec::new()) };
         Box::pin(async move {
-            self.ask_batch(&from, request, STEP_TIMEOUT).await.ok()?.pages.into_iter().map(fetching::read).collect()
+            self.send_batch(&from, request, STEP_TIMEOUT)
+                .await
+                .ok()?
+                .pages
+                .into_iter()
+                .map(fetching::decode_page)
+                .collect()
         })
     }
 
     fn delete(&self, at: String, sessions: Vec<Owned>) -> Boxed<'_, Option<Vec<Deletion>>> {
         let read = |code| if code == 0 { Deletion::Refused } else { Deletion::Deleted };
         Box::pin(async move {
-            let answer = self.ask_batch(&at, Batch::of(Kind::Delete, sessions), STEP_TIMEOUT).await.ok()?;
+            let answer = self.send_batch(&at, Batch::new(Kind::Delete, sessions), STEP_TIMEOUT).await.ok()?;
             Some(answer.results.into_iter().map(read).collect())
         })
     }

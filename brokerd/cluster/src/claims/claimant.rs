@@ -11,9 +11,9 @@ use tokio::time::Instant;
 use super::Claims;
 
 impl Claims {
-    pub(super) async fn claim_here(self: Arc<Self>, mut claim: Claim) -> Result<Grant, Refusal> {
+    pub(super) async fn run_claim(self: Arc<Self>, mut claim: Claim) -> Result<Grant, Refusal> {
         let until = Instant::now() + self.timeout();
-        let _pending = Pending::new(self.clone(), claim.client_id.clone());
+        let _pending = ClaimGuard::new(self.clone(), claim.client_id.clone());
         let mut search_from = None;
         loop {
             let mut grant = self.claim_once(&claim, until).await?;
@@ -22,11 +22,11 @@ impl Claims {
             // session here. So this node claims again with a higher epoch: the last claim wins.
             let (fence, view) = {
                 let engine = self.engine.lock();
-                (engine.fence_of(&claim.client_id), engine.view())
+                (engine.rival_epoch(&claim.client_id), engine.view())
             };
             if fence < grant.epoch || Instant::now() >= until {
                 if claim.clean_start {
-                    self.engine.lock().ends.note_clean(&claim.client_id, grant.epoch);
+                    self.engine.lock().ended.record_clean(&claim.client_id, grant.epoch);
                 }
                 // With replicas, a former member's session is on another node. Naming this node starts a search.
                 if grant.previous.take_if(|previous| !view.contains(previous)).is_some() && self.is_pinned() {
@@ -50,7 +50,7 @@ impl Claims {
             if registrar == self.node {
                 match self.grant(&self.node, claim, patience).await {
                     Err(Refusal::Silent) => break,
-                    granted => return granted.map(|granted| self.accept(claim, granted)),
+                    granted => return granted.map(|granted| self.accept_grant(claim, granted)),
                 }
             }
             let request = pb::Claim {
@@ -64,28 +64,28 @@ impl Claims {
                 patience_ms: u32::try_from(patience.as_millis()).unwrap_or(u32::MAX),
             };
             let answered_by = until - self.timeout / 10; // the rest is for the other nodes, if the registrar is silent
-            match self.ask_soon(&registrar, &request::What::Claim(request), answered_by).await {
+            match self.call_retrying(&registrar, &request::What::Claim(request), answered_by).await {
                 Some(reply::What::Redirect(redirect)) => registrar = redirect.registrar,
                 Some(reply::What::Granted(granted))
                     if granted.epoch > claim.known.0 && self.clock.merge(granted.epoch).is_ok() =>
                 {
-                    return Ok(self.accept(claim, granted));
+                    return Ok(self.accept_grant(claim, granted));
                 }
                 Some(reply::What::Held(pb::Held {})) => return Err(Refusal::Held),
                 _ => break,
             }
         }
         self.count(Metric::ClaimsTimedOut);
-        let mut grant = self.own_grant(claim)?;
+        let mut grant = self.grant_locally(claim)?;
         if claim.clean_start && self.is_pinned() {
-            self.engine.lock().ends.note_clean_alone(&claim.client_id, grant.epoch);
+            self.engine.lock().ended.record_local_clean(&claim.client_id, grant.epoch);
         }
         // Only the registrar knew the owner. Any other node may have the session.
         let others: Vec<String> = self.engine.lock().others().map(str::to_owned).collect();
         grant.previous = others.iter().find(|node| **node != registrar).cloned();
         grant.previous = grant.previous.or_else(|| self.peers.is_linked(&registrar).then(|| registrar.clone()));
         let loss = Loss { epoch: grant.epoch, is_clean: claim.clean_start, is_awaited: true, is_alone: true };
-        self.tell_all_others(others, claim.client_id.clone(), loss, until).await;
+        self.broadcast_loss(others, claim.client_id.clone(), loss, until).await;
         self.announce_grant(claim, grant.epoch, &registrar, until).await;
         self.send_wills_first(&claim.client_id, loss, true).await; // this node may hold the will
         self.announce_again(&registrar); // last, because an announcement contains only grants that a worker has
@@ -94,7 +94,7 @@ impl Claims {
 
     /// While a partition heals link by link, this node may reach a later session than the registrar knows. Naming this
     /// node as the previous owner starts a search. A node that has a session itself trusts the registrar instead.
-    fn accept(&self, claim: &Claim, pb::Granted { epoch, mut previous, considered }: pb::Granted) -> Grant {
+    fn accept_grant(&self, claim: &Claim, pb::Granted { epoch, mut previous, considered }: pb::Granted) -> Grant {
         if considered != 0 && claim.known == Epoch(0) {
             let view = self.engine.lock().view();
             if considered != view.hash_without(&previous, &self.unlinked(&view)) {
@@ -104,7 +104,7 @@ impl Claims {
         Grant { epoch: Epoch(epoch), previous: Some(previous).filter(|previous| !previous.is_empty()) }
     }
 
-    pub(super) fn own_grant(&self, claim: &Claim) -> Result<Grant, Refusal> {
+    pub(super) fn grant_locally(&self, claim: &Claim) -> Result<Grant, Refusal> {
         let epoch = Epoch(self.clock.above(claim.known.0));
         if claim.needs_registrar { Err(Refusal::Silent) } else { Ok(Grant { epoch, previous: None }) }
     }
@@ -117,8 +117,8 @@ impl Claims {
             return;
         }
         let owned = Owned { client_id: claim.client_id.clone(), epoch, holder: claim.holder };
-        let owned = self.engine.lock().to_wire(vec![owned]);
-        let answer = self.ask(&registrar, request::What::Announce(pb::Announce { owned }), until).await;
+        let owned = self.engine.lock().encode_owned(vec![owned]);
+        let answer = self.call(&registrar, request::What::Announce(pb::Announce { owned }), until).await;
         if !matches!(answer, Some(reply::What::Announced(announced)) if announced.stale.is_empty()) {
             self.announce_again(&registrar);
         }
@@ -126,26 +126,26 @@ impl Claims {
 
     /// The registrar does not know grants made without it, so announce everything again.
     fn announce_again(self: &Arc<Self>, registrar: &str) {
-        if self.engine.lock().distrust(registrar) {
+        if self.engine.lock().reset_announced(registrar) {
             self.spawn_announcer(registrar.to_owned(), self.timeout);
         }
     }
 }
 
 /// Marks an id as claimed by this node until dropped.
-struct Pending {
+struct ClaimGuard {
     claims: Arc<Claims>,
     client_id: Arc<str>,
 }
 
-impl Pending {
+impl ClaimGuard {
     fn new(claims: Arc<Claims>, client_id: Arc<str>) -> Self {
         claims.engine.lock().claim_began(&client_id);
         Self { claims, client_id }
     }
 }
 
-impl Drop for Pending {
+impl Drop for ClaimGuard {
     fn drop(&mut self) {
         self.claims.engine.lock().claim_ended(&self.client_id);
     }

@@ -12,52 +12,52 @@ use proto::claims::{self as pb, Done, reply, request};
 use tokio::time::{Instant, sleep, timeout_at};
 
 use super::Claims;
-use super::moving::HAND_OVER;
+use super::moving::DRAIN_TIMEOUT;
 
 /// The deadline for another node to take over a session.
-const GIVING: Duration = Duration::from_secs(10);
+const GIVE_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long to wait for a lost link to reopen. The wait is short, because the peer may be dead.
-const REOPENS: Duration = Duration::from_millis(100);
+const LINK_WAIT: Duration = Duration::from_millis(100);
 /// The longer wait for the link to the node that has the session. The client and its will depend on that node.
-const REOPENS_FOR_A_SESSION: Duration = Duration::from_millis(500);
+const SESSION_LINK_WAIT: Duration = Duration::from_millis(500);
 const RETRY_DELAY: Duration = Duration::from_millis(20);
 
 impl Claims {
     pub(super) async fn fetch_from(&self, from: String, fetch: Fetch) -> Option<Fetched> {
         let (patience, reopens) =
-            if fetch.is_drained { (HAND_OVER, HAND_OVER) } else { (self.timeout(), REOPENS_FOR_A_SESSION) };
+            if fetch.is_drained { (DRAIN_TIMEOUT, DRAIN_TIMEOUT) } else { (self.timeout(), SESSION_LINK_WAIT) };
         let what = request::What::Fetch(to_wire(&fetch));
         let until = Instant::now() + patience;
         let reopened = until.min(Instant::now() + reopens);
-        let Some(answer) = self.ask_any_once_open(&from, &what, until, reopened).await else {
+        let Some(answer) = self.call_raw_when_linked(&from, &what, until, reopened).await else {
             // A search without a result starts an empty session. A late answer must not cause that.
             return (fetch.after == Fetch::NO_MESSAGE && self.peers.is_linked(&from)).then_some(Fetched::Busy);
         };
-        match self.used(&from, answer) {
-            Some(reply::What::Page(page)) => read(page),
+        match self.filter_refusal(&from, answer) {
+            Some(reply::What::Page(page)) => decode_page(page),
             _ => None,
         }
     }
 
     /// Sends a request even if the link is closed at the moment. Waits briefly for the link to reopen, and until
     /// `until` for an answer.
-    pub(super) async fn ask_soon(&self, node: &str, what: &request::What, until: Instant) -> Option<reply::What> {
-        let reopens = if self.peers.has_ended(node) { Duration::ZERO } else { REOPENS };
-        self.ask_once_open(node, what, until, until.min(Instant::now() + reopens)).await
+    pub(super) async fn call_retrying(&self, node: &str, what: &request::What, until: Instant) -> Option<reply::What> {
+        let reopens = if self.peers.has_ended(node) { Duration::ZERO } else { LINK_WAIT };
+        self.call_when_linked(node, what, until, until.min(Instant::now() + reopens)).await
     }
 
     /// Like [`Self::call_retrying`], with a separate deadline for the link to reopen. A refusal is final.
-    pub(super) async fn ask_once_open(
+    pub(super) async fn call_when_linked(
         &self,
         node: &str,
         what: &request::What,
         until: Instant,
         reopened: Instant,
     ) -> Option<reply::What> {
-        self.used(node, self.ask_any_once_open(node, what, until, reopened).await?)
+        self.filter_refusal(node, self.call_raw_when_linked(node, what, until, reopened).await?)
     }
 
-    async fn ask_any_once_open(
+    async fn call_raw_when_linked(
         &self,
         node: &str,
         what: &request::What,
@@ -65,7 +65,7 @@ impl Claims {
         reopened: Instant,
     ) -> Option<reply::What> {
         loop {
-            if let Some(answer) = self.ask_any(node, what.clone(), until).await {
+            if let Some(answer) = self.call_raw(node, what.clone(), until).await {
                 return Some(answer);
             }
             if !self.engine.lock().view().contains(node) || Instant::now() + RETRY_DELAY >= reopened {
@@ -76,18 +76,18 @@ impl Claims {
     }
 
     pub(super) async fn on_fetch(self: &Arc<Self>, fetch: pb::Fetch) -> reply::What {
-        if fetch.drained && !self.drain_peers(Instant::now() + HAND_OVER / 2).await {
-            return write(Fetched::Busy); // messages for the session may still be on their way here
+        if fetch.drained && !self.drain_peers(Instant::now() + DRAIN_TIMEOUT / 2).await {
+            return encode_page(Fetched::Busy); // messages for the session may still be on their way here
         }
-        let Some(owners) = self.owners.get() else { return write(Fetched::NotHere) };
+        let Some(owners) = self.owners.get() else { return encode_page(Fetched::NotHere) };
         let may_miss_messages = fetch.drained && self.peers.is_partitioned();
         match owners.fetched(from_wire(fetch)).await {
-            Fetched::NotHere if self.lacks_proof() => write(Fetched::Busy),
+            Fetched::NotHere if self.may_miss_sessions() => encode_page(Fetched::Busy),
             page @ Fetched::Page(_) if may_miss_messages => {
                 self.count(Metric::MovedInPartition);
-                write(page)
+                encode_page(page)
             }
-            fetched => write(fetched),
+            fetched => encode_page(fetched),
         }
     }
 
@@ -95,14 +95,14 @@ impl Claims {
         let Owned { client_id, epoch, holder } = owned;
         let client_id = client_id.to_string();
         let take = pb::Take { client_id, holder: holder.0, epoch: epoch.0, session_expiry, orphan: false };
-        let answer = self.ask(&to, request::What::Take(take), Instant::now() + GIVING).await;
+        let answer = self.call(&to, request::What::Take(take), Instant::now() + GIVE_TIMEOUT).await;
         matches!(answer, Some(reply::What::Done(Done { held: 1 })))
     }
 
     pub(super) async fn on_take(&self, from: &str, take: pb::Take) -> reply::What {
         let pb::Take { client_id, holder, epoch, session_expiry, orphan } = take;
         let owned = Owned { client_id: client_id.into(), epoch: Epoch(epoch), holder: Holder(holder) };
-        let until = Instant::now() + GIVING;
+        let until = Instant::now() + GIVE_TIMEOUT;
         let is_taken = match self.owners.get() {
             // Version 0.2 offers orphans from its replicas.
             Some(_) if orphan || self.peers.is_draining() => Ok(false),
@@ -135,7 +135,7 @@ pub(super) fn from_wire(fetch: pb::Fetch) -> Fetch {
     }
 }
 
-pub(super) fn read(page: pb::Page) -> Option<Fetched> {
+pub(super) fn decode_page(page: pb::Page) -> Option<Fetched> {
     match page.how() {
         How::NotHere => return Some(Fetched::NotHere),
         How::Busy => return Some(Fetched::Busy),
@@ -158,17 +158,17 @@ pub(super) fn read(page: pb::Page) -> Option<Fetched> {
         messages: page.messages.into_iter().map(message).collect::<Option<_>>()?,
         is_last: page.last,
         up_to: page.up_to,
-        marks: page.marks.into_iter().map(mark).collect::<Option<_>>()?,
+        marks: page.marks.into_iter().map(decode_watermark).collect::<Option<_>>()?,
         epoch: Epoch(page.epoch),
         unfetched: page.unfetched.map(|pb::Unfetched { node, after, .. }| Unfetched { node, after }),
     })))
 }
 
-fn mark(mark: pb::Mark) -> Option<MessageId> {
+fn decode_watermark(mark: pb::Mark) -> Option<MessageId> {
     Some(MessageId { origin: mark.origin, worker: u16::try_from(mark.worker).ok()?, sequence: mark.sequence })
 }
 
-pub(super) fn write(fetched: Fetched) -> reply::What {
+pub(super) fn encode_page(fetched: Fetched) -> reply::What {
     let empty = |how: How| pb::Page { how: how.into(), ..pb::Page::default() };
     let page = match fetched {
         Fetched::NotHere => empty(How::NotHere),
@@ -179,7 +179,7 @@ pub(super) fn write(fetched: Fetched) -> reply::What {
             record: page.record.to_vec(),
             record_missing: u32::try_from(page.record_missing).unwrap_or(u32::MAX),
             received: page.received.into_iter().map(u32::from).collect(),
-            messages: page.messages.into_iter().map(waiting).collect(),
+            messages: page.messages.into_iter().map(encode_message).collect(),
             last: page.is_last,
             up_to: page.up_to,
             marks: page
@@ -195,7 +195,7 @@ pub(super) fn write(fetched: Fetched) -> reply::What {
     reply::What::Page(page)
 }
 
-fn waiting(message: MovingMessage) -> pb::Waiting {
+fn encode_message(message: MovingMessage) -> pb::Waiting {
     pb::Waiting {
         seq: message.seq,
         packet_id: message.packet_id.into(),

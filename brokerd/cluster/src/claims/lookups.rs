@@ -11,19 +11,19 @@ use proto::claims::{self as pb, reply, request};
 use tokio::time::{Instant, timeout_at};
 
 use super::Claims;
-use super::engine::Found;
+use super::engine::OwnerInfo;
 use super::view::View;
 
 #[derive(Default)]
-pub(super) struct Asked {
-    pub(super) found: Vec<Found>,
+pub(super) struct LookupResults {
+    pub(super) found: Vec<OwnerInfo>,
     /// Whether a node other than the claimant is claiming the id now.
     pub(super) is_claimed: bool,
     pub(super) silent: Vec<String>,
 }
 
 /// The state that the lookups of one claim share.
-struct Question {
+struct Query {
     claims: Arc<Claims>,
     claim: Claim,
     view: Arc<View>,
@@ -37,16 +37,16 @@ impl Claims {
         claim: &Claim,
         peers: Vec<String>,
         until: Instant,
-    ) -> Asked {
+    ) -> LookupResults {
         self.counters.lock().add(Metric::ClaimsSearched, peers.len() as u64);
         let view = self.engine.lock().view();
-        let question = Arc::new(Question { claims: self.clone(), claim: claim.clone(), view, until });
+        let question = Arc::new(Query { claims: self.clone(), claim: claim.clone(), view, until });
         // These tasks outlive the claim, so that an overdue lookup keeps its permit of the window.
-        let ask = |peer: String| (self.runtime.spawn(brokerd_base::boxed(question.clone().ask(peer.clone()))), peer);
+        let ask = |peer: String| (self.runtime.spawn(brokerd_base::boxed(question.clone().send(peer.clone()))), peer);
         let asked: Vec<_> = peers.into_iter().map(ask).collect();
-        let mut all = Asked {
+        let mut all = LookupResults {
             is_claimed: claimant != self.node && self.is_claiming(&claim.client_id).await,
-            found: timeout_at(until, self.found_here(&claim.client_id)).await.ok().flatten().into_iter().collect(),
+            found: timeout_at(until, self.local_owner(&claim.client_id)).await.ok().flatten().into_iter().collect(),
             silent: Vec::new(),
         };
         for (answer, peer) in asked {
@@ -59,31 +59,31 @@ impl Claims {
             };
             all.is_claimed |= claiming && !is_claimant;
             if !owner.is_empty() && self.clock.merge(epoch).is_ok() {
-                all.found.push(Found { owner, epoch: Epoch(epoch), holder: Holder(holder) });
+                all.found.push(OwnerInfo { owner, epoch: Epoch(epoch), holder: Holder(holder) });
             }
         }
         all
     }
 }
 
-impl Question {
+impl Query {
     /// Returns what a peer knows beyond the rows, or `None` if it does not answer.
-    async fn ask(self: Arc<Self>, peer: String) -> Option<pb::Found> {
+    async fn send(self: Arc<Self>, peer: String) -> Option<pb::Found> {
         let Self { claims, claim, view, until } = &*self;
-        let Ok(_place) = timeout_at(*until, claims.windows.enter_lookup(&peer, view.len())).await else {
+        let Ok(_place) = timeout_at(*until, claims.windows.acquire_lookup(&peer, view.len())).await else {
             claims.count(Metric::ClaimsUnsent);
             return None;
         };
         // The peer may have announced its sessions during the wait.
         let is_needed = {
             let engine = claims.engine.lock();
-            engine.view().hash != view.hash || engine.must_ask(&peer, claim)
+            engine.view().hash != view.hash || engine.must_query(&peer, claim)
         };
         if !is_needed {
             return Some(pb::Found::default());
         }
         let lookup = request::What::Lookup(pb::Lookup { client_id: claim.client_id.to_string() });
-        match claims.ask(&peer, lookup, *until + claims.timeout()).await? {
+        match claims.call(&peer, lookup, *until + claims.timeout()).await? {
             reply::What::Found(found) => Some(found),
             _ => None,
         }

@@ -1,4 +1,4 @@
-//! The registry of client ids: which node owns a session, and with which epoch. Implements `registry::Elsewhere`.
+//! The registry of client ids: which node owns a session, and with which epoch. Implements `registry::ClusterRegistry`.
 //! Never touches a session or a socket. There are no cluster-wide locks: the higher epoch wins.
 //!
 //! The registrar of an id is the live node with the highest rendezvous hash. It grants epochs from the hybrid logical
@@ -11,7 +11,7 @@ mod barriers;
 mod batch;
 mod claimant;
 mod deprecated;
-mod ends;
+mod ended;
 mod engine;
 mod fetching;
 mod lookups;
@@ -35,8 +35,8 @@ use std::time::Duration;
 
 use brokerd_base::metrics::{Counters, Metric};
 use brokerd_base::registry::{
-    Boxed, Claim, Clock, Deletion, Elsewhere, Epoch, Fetch, Fetched, Grant, Holder, LastWill, Loss, Owned, Owners,
-    Recent, Refusal, Relayed, event_order,
+    Boxed, Claim, Clock, ClusterRegistry, Deletion, Epoch, Fetch, Fetched, Grant, Holder, LastWill, LocalSessions,
+    Loss, Owned, Recent, Refusal, Relayed, event_order,
 };
 use brokerd_base::router::PeerSet;
 use bytes::Bytes;
@@ -47,17 +47,17 @@ use tokio::sync::{Notify, Semaphore, mpsc};
 use tokio::time::timeout;
 
 use self::announcer::ClaimEvent;
-use self::engine::{Engine, Found};
+use self::engine::{Engine, OwnerInfo};
 use self::view::View;
 use self::wire::from_wire;
 use super::AskError;
-use super::quiet::Quiet;
+use super::log_limit::LogLimit;
 
 const MAX_BACKGROUND: usize = 1_024;
 /// Limit for concurrent claims that are broadcast because a live registrar was slow. More would delay further claims.
 const MAX_BROADCASTS: usize = 8;
 /// Limit for events of sessions and wills that wait to be reported to other nodes.
-const MAX_NEWS: usize = 65_536;
+const MAX_EVENTS: usize = 65_536;
 
 pub trait Peers: Send + Sync {
     /// Sends a request, which [`Claims::handle`] answers on the other node. Gives up after `deadline`.
@@ -114,27 +114,27 @@ pub struct Claims {
     /// Every worker claims ids, but a block of counters is for one thread at a time.
     counters: Mutex<Arc<Counters>>,
     peers: Arc<dyn Peers>,
-    owners: OnceLock<Arc<dyn Owners>>,
+    owners: OnceLock<Arc<dyn LocalSessions>>,
 
     engine: Mutex<Engine>,
     windows: windows::Windows,
     barriers: Mutex<barriers::Barriers>,
     /// Held by the one claim that polls for announcements. The other claims wait behind it.
-    awaiting_proof: tokio::sync::Mutex<()>,
-    news: mpsc::Sender<ClaimEvent>,
-    scans: mpsc::Sender<scan::Order>,
+    sync_poll_lock: tokio::sync::Mutex<()>,
+    events: mpsc::Sender<ClaimEvent>,
+    scans: mpsc::Sender<scan::ScanRequest>,
     /// Wills that this node has seen, to detect duplicates.
     seen_wills: Mutex<Recent<mqtt::MessageId, ()>>,
     /// The last connection of each client that had an event, and whether it has ended.
     seen_events: Mutex<Recent<u64, (Epoch, bool)>>,
-    will_news: Arc<Notify>,
+    wills_changed: Arc<Notify>,
     is_sweep_due: AtomicBool,
     background: Arc<Semaphore>,
     broadcasts: Arc<Semaphore>,
     /// Limits log lines about a node with a wrong clock. Its requests are refused, and its answers ignored, at every
     /// CONNECT.
-    said_refused: Quiet,
-    said_unused: Quiet,
+    refusal_log: LogLimit,
+    ignored_log: LogLimit,
     /// The runtime for this module's tasks, whichever thread starts them.
     runtime: Handle,
     this: Weak<Self>,
@@ -145,7 +145,7 @@ impl Claims {
     #[must_use]
     pub fn new(settings: ClaimSettings, peers: Arc<dyn Peers>) -> Arc<Self> {
         let ClaimSettings { node, claim_timeout, protocol, clock, counters, max_wills_bytes } = settings;
-        let (news, told) = mpsc::channel(MAX_NEWS);
+        let (news, told) = mpsc::channel(MAX_EVENTS);
         let (scans, orders) = mpsc::channel(PeerSet::CAPACITY);
         let claims = Arc::new_cyclic(|this| Self {
             engine: Mutex::new(Engine::new(node.clone(), clock.clone(), max_wills_bytes)),
@@ -158,28 +158,28 @@ impl Claims {
             owners: OnceLock::new(),
             windows: <_>::default(),
             barriers: <_>::default(),
-            awaiting_proof: <_>::default(),
-            news,
+            sync_poll_lock: <_>::default(),
+            events: news,
             scans,
             seen_wills: Mutex::new(Recent::default()),
             seen_events: Mutex::new(Recent::default()),
-            will_news: Arc::default(),
+            wills_changed: Arc::default(),
             is_sweep_due: AtomicBool::new(false),
             background: Arc::new(Semaphore::new(MAX_BACKGROUND)),
             broadcasts: Arc::new(Semaphore::new(MAX_BROADCASTS)),
-            said_refused: Quiet::default(),
-            said_unused: Quiet::default(),
+            refusal_log: LogLimit::default(),
+            ignored_log: LogLimit::default(),
             runtime: Handle::current(),
             this: this.clone(),
         });
         claims.runtime.spawn(brokerd_base::boxed(announcer::report_events(claims.this.clone(), told)));
         claims.runtime.spawn(brokerd_base::boxed(scan::run(claims.this.clone(), orders)));
-        claims.runtime.spawn(brokerd_base::boxed(send_wills::run(claims.this.clone(), claims.will_news.clone())));
+        claims.runtime.spawn(brokerd_base::boxed(send_wills::run(claims.this.clone(), claims.wills_changed.clone())));
         claims
     }
 
     /// Connects the workers. Before this call the node owns and announces nothing. Later calls have no effect.
-    pub fn serve(&self, owners: Arc<dyn Owners>) {
+    pub fn serve(&self, owners: Arc<dyn LocalSessions>) {
         let _ = self.owners.set(owners);
     }
 
@@ -193,7 +193,7 @@ impl Claims {
     /// Announces all sessions again, because this node has loaded some without a claim.
     pub fn announce_all_again(&self) {
         let mut peers = self.others();
-        peers.retain(|peer| self.engine.lock().distrust(peer));
+        peers.retain(|peer| self.engine.lock().reset_announced(peer));
         self.announce_changes((peers, Vec::new()));
     }
 
@@ -202,7 +202,7 @@ impl Claims {
         for Owned { client_id, epoch, .. } in ended {
             self.release(&client_id, epoch);
         }
-        self.will_news.notify_one();
+        self.wills_changed.notify_one();
         for peer in unannounced {
             claims.spawn_announcer(peer, Duration::ZERO);
         }
@@ -212,23 +212,23 @@ impl Claims {
     pub fn note_silence(&self) {
         let mut engine = self.engine.lock();
         let others: Vec<String> = engine.others().map(str::to_owned).collect();
-        others.iter().for_each(|node| engine.note_silence(node));
+        others.iter().for_each(|node| engine.record_silence(node));
     }
 
-    /// The former name of [`Self::note_silence`].
+    /// The former name of [`Self::record_silence`].
     pub fn has_missed(&self) {
         self.note_silence();
     }
 
-    /// Like [`Self::note_silence`], for one node.
-    pub(crate) fn note_silence_of(&self, node: &str) {
-        self.engine.lock().note_silence(node);
+    /// Like [`Self::record_silence`], for one node.
+    pub(crate) fn record_silence_of(&self, node: &str) {
+        self.engine.lock().record_silence(node);
     }
 
     /// A request of another node arrived after its deadline. If it was a claim, that node has decided alone.
-    pub(crate) fn note_late(&self, body: Bytes) {
-        if let Ok(request::What::Claim(claim)) = self.read(body) {
-            self.engine.lock().note_late(claim.client_id.into());
+    pub(crate) fn record_late_request(&self, body: Bytes) {
+        if let Ok(request::What::Claim(claim)) = self.decode_request(body) {
+            self.engine.lock().record_late_claim(claim.client_id.into());
         }
     }
 
@@ -260,7 +260,7 @@ impl Claims {
         if !is_its_registrar() {
             return false;
         }
-        let (found, is_claiming) = self.find(client_id.clone()).await;
+        let (found, is_claiming) = self.find_owner(client_id.clone()).await;
         let is_elsewhere = found.owner != self.node && self.engine.lock().view().contains(&found.owner);
         !is_claiming && !is_elsewhere && is_its_registrar()
     }
@@ -280,7 +280,7 @@ impl Claims {
         self.engine.lock().adopted.contains(node)
     }
 
-    pub(super) fn owners(&self) -> Option<Arc<dyn Owners>> {
+    pub(super) fn owners(&self) -> Option<Arc<dyn LocalSessions>> {
         self.owners.get().cloned()
     }
 
@@ -297,65 +297,65 @@ impl Claims {
         if let Some(request) = batch::decode(&body) {
             return claims.on_batch(from, request).await.unwrap_or_default();
         }
-        let what = match self.read(body) {
+        let what = match self.decode_request(body) {
             Ok(request::What::Entrust(entrust)) => self.on_entrust(from, entrust),
-            Ok(what) => Ok(claims.carry_out(from, what).await),
+            Ok(what) => Ok(claims.dispatch(from, what).await),
             Err(reason) => Err(reason),
         };
         let what = match what {
             Ok(what) => what,
             Err(reason) => {
-                if self.said_refused.allows(tokio::time::Instant::now()) {
+                if self.refusal_log.allows(tokio::time::Instant::now()) {
                     tracing::warn!(node = from, reason, "refused a request about client ids");
                 }
                 reply::What::Refused(Refused { reason })
             }
         };
-        self.reply(what)
+        self.encode_reply(what)
     }
 
-    async fn carry_out(self: &Arc<Self>, from: &str, what: request::What) -> reply::What {
+    async fn dispatch(self: &Arc<Self>, from: &str, what: request::What) -> reply::What {
         let done = reply::What::Done(Done { held: 0 });
         match what {
             request::What::Claim(claim) => self.on_claim(from, claim).await,
             request::What::Lookup(pb::Lookup { client_id }) => {
-                let (Found { owner, epoch, holder }, claiming) = self.find(Arc::from(client_id)).await;
+                let (OwnerInfo { owner, epoch, holder }, claiming) = self.find_owner(Arc::from(client_id)).await;
                 reply::What::Found(pb::Found { owner, epoch: epoch.0, holder: holder.0, claiming })
             }
             request::What::Superseded(pb::Superseded { client_id, epoch, clean, awaited, alone }) => {
                 let loss = Loss { epoch: Epoch(epoch), is_clean: clean, is_awaited: awaited, is_alone: alone };
                 let client_id: Arc<str> = Arc::from(client_id);
                 if alone && clean && self.is_pinned() {
-                    self.engine.lock().ends.note_clean_alone(&client_id, loss.epoch);
+                    self.engine.lock().ended.record_local_clean(&client_id, loss.epoch);
                 }
                 if alone {
-                    self.note_claimed_alone(from, &client_id, loss.epoch);
+                    self.record_self_grant(from, &client_id, loss.epoch);
                 }
-                let held = self.supersede_here(&client_id, loss).await;
+                let held = self.supersede_local(&client_id, loss).await;
                 if alone && held < loss.epoch {
                     self.send_wills_first(&client_id, loss, true).await;
                 }
                 reply::What::Done(Done { held: held.0 })
             }
             request::What::Announce(pb::Announce { owned }) => {
-                let owned = self.engine.lock().take_from_wire(owned);
-                self.note_own(&owned).await;
+                let owned = self.engine.lock().decode_owned(owned);
+                self.add_local_rows(&owned).await;
                 let (since, (stale, lost)) = {
                     let mut engine = self.engine.lock();
-                    (engine.hear(from), engine.announced_by(from, owned))
+                    (engine.record_contact(from), engine.apply_announcement(from, owned))
                 };
                 for Owned { client_id, epoch, .. } in &stale {
                     let client = &**client_id;
                     tracing::debug!(client, node = from, epoch = epoch.0, "a node has an outdated session");
                 }
-                self.tell_all(lost).await;
-                let stale = self.engine.lock().to_wire(stale);
+                self.notify_all(lost).await;
+                let stale = self.engine.lock().encode_owned(stale);
                 reply::What::Announced(pb::Announced { stale, since })
             }
             request::What::AnnounceDone(announced) => self.on_announce_done(from, &announced),
             request::What::Release(pb::Release { owned }) => {
                 let lost = self.engine.lock().release(from, &from_wire(owned));
-                self.tell_all(lost).await;
+                self.notify_all(lost).await;
                 done
             }
             request::What::Relay(relay) => self.on_relay(relay).await,
@@ -363,12 +363,12 @@ impl Claims {
                 self.on_delete(&Arc::from(client_id), Epoch(epoch)).await
             }
             request::What::LetGo(pb::LetGo { client_id, epoch }) => {
-                self.on_let_go(&Arc::from(client_id), Epoch(epoch)).await;
+                self.on_hand_over(&Arc::from(client_id), Epoch(epoch)).await;
                 done
             }
             request::What::Fetch(fetch) => self.on_fetch(fetch).await,
             // From version 0.2, which read sessions from replicas.
-            request::What::FetchCopy(_) => fetching::write(Fetched::NotHere),
+            request::What::FetchCopy(_) => fetching::encode_page(Fetched::NotHere),
             request::What::Take(take) => self.on_take(from, take).await,
             request::What::Outdated(pb::Outdated { client_id, epoch }) => {
                 self.on_outdated(&Arc::from(client_id), Epoch(epoch)).await
@@ -410,11 +410,11 @@ impl Claims {
     fn on_announce_done(self: &Arc<Self>, from: &str, announced: &pb::AnnounceDone) -> reply::What {
         let (is_needed, is_whole, is_complete) = {
             let mut engine = self.engine.lock();
-            let is_whole = engine.done_by(from, announced.view, announced.to);
-            engine.wills.began_anew(from, announced.instance);
-            (announced.wanted && engine.wanted_by(from), is_whole, engine.is_complete())
+            let is_whole = engine.record_done(from, announced.view, announced.to);
+            engine.wills.on_announced(from, announced.instance);
+            (announced.wanted && engine.on_resend_request(from), is_whole, engine.is_complete())
         };
-        self.will_news.notify_one();
+        self.wills_changed.notify_one();
         if is_needed {
             self.spawn_announcer(from.to_owned(), Duration::ZERO);
         }
@@ -429,18 +429,18 @@ impl Claims {
 
     /// The latest owner of an id that this node knows from its own sessions and its rows. Also returns whether this
     /// node is claiming the id. An empty owner means that none is known.
-    async fn find(&self, client_id: Arc<str>) -> (Found, bool) {
+    async fn find_owner(&self, client_id: Arc<str>) -> (OwnerInfo, bool) {
         // Keep this order: a claim that ends in between has become a session.
         let is_claiming = self.is_claiming(&client_id).await;
-        let here = self.found_here(&client_id).await;
+        let here = self.local_owner(&client_id).await;
 
         // A claim whose node did not get the session leaves its row behind.
-        let is_true = |row: &Found| row.owner != self.node || here.is_some();
-        let row = self.engine.lock().found(&client_id);
+        let is_true = |row: &OwnerInfo| row.owner != self.node || here.is_some();
+        let row = self.engine.lock().owner_info(&client_id);
         let last_grant = row.as_ref().filter(|_| self.is_pinned()).map_or(Epoch(0), |row| row.epoch);
         let row = row.filter(is_true);
         let found = row.into_iter().chain(here).max_by_key(|found| found.epoch);
-        let nothing = || Found { owner: String::new(), epoch: last_grant, holder: Holder::default() };
+        let nothing = || OwnerInfo { owner: String::new(), epoch: last_grant, holder: Holder::default() };
         (found.unwrap_or_else(nothing), is_claiming)
     }
 
@@ -452,14 +452,14 @@ impl Claims {
         timeout(self.timeout(), owners.is_awaited(client_id)).await.unwrap_or(true)
     }
 
-    async fn found_here(&self, client_id: &Arc<str>) -> Option<Found> {
+    async fn local_owner(&self, client_id: &Arc<str>) -> Option<OwnerInfo> {
         let owners = self.owners.get()?;
         let (epoch, holder) = timeout(self.timeout(), owners.owned_one(client_id)).await.ok()??;
-        Some(Found { owner: self.node.clone(), epoch, holder })
+        Some(OwnerInfo { owner: self.node.clone(), epoch, holder })
     }
 
     /// Adds rows for local sessions among the announced ids. Sessions loaded from the registrar's disk have no rows.
-    async fn note_own(&self, announced: &[Owned]) {
+    async fn add_local_rows(&self, announced: &[Owned]) {
         let Some(owners) = self.owners.get() else { return };
         let mut unknown: Vec<_> = announced.iter().map(|one| one.client_id.clone()).collect();
         unknown.retain(|client_id| self.engine.lock().rows.get(client_id).is_none());
@@ -468,27 +468,27 @@ impl Claims {
         {
             let mut engine = self.engine.lock();
             if engine.rows.get(&client_id).is_none() {
-                engine.note_own(&client_id, &Found { owner: self.node.clone(), epoch, holder });
+                engine.record_local(&client_id, &OwnerInfo { owner: self.node.clone(), epoch, holder });
             }
         }
     }
 
     /// Another node has granted itself an id, because this registrar was silent.
-    fn note_claimed_alone(self: &Arc<Self>, owner: &str, client_id: &Arc<str>, epoch: Epoch) {
+    fn record_self_grant(self: &Arc<Self>, owner: &str, client_id: &Arc<str>, epoch: Epoch) {
         let mut engine = self.engine.lock();
         if engine.view().registrar(client_id) != self.node {
             return;
         }
         let owned = Owned { client_id: client_id.clone(), epoch, holder: Holder::default() };
-        let (_, lost) = engine.announced_by(owner, vec![owned]);
+        let (_, lost) = engine.apply_announcement(owner, vec![owned]);
         drop(engine);
-        lost.into_iter().for_each(|lost| self.tell_later(lost));
+        lost.into_iter().for_each(|lost| self.notify_later(lost));
     }
 
-    async fn note_one(&self, client_id: &Arc<str>) {
-        let is_known = self.engine.lock().found(client_id).is_some();
-        if !is_known && let Some(found) = self.found_here(client_id).await {
-            self.engine.lock().note_own(client_id, &found);
+    async fn add_local_row(&self, client_id: &Arc<str>) {
+        let is_known = self.engine.lock().owner_info(client_id).is_some();
+        if !is_known && let Some(found) = self.local_owner(client_id).await {
+            self.engine.lock().record_local(client_id, &found);
         }
     }
 
@@ -507,24 +507,24 @@ impl Claims {
     }
 }
 
-impl Elsewhere for Claims {
+impl ClusterRegistry for Claims {
     fn claim(&self, claim: Claim) -> Boxed<'_, Result<Grant, Refusal>> {
         let Some(claims) = self.this.upgrade() else {
-            return Box::pin(std::future::ready(self.own_grant(&claim)));
+            return Box::pin(std::future::ready(self.grant_locally(&claim)));
         };
-        Box::pin(claims.claim_here(claim))
+        Box::pin(claims.run_claim(claim))
     }
 
     fn release(&self, client_id: &Arc<str>, epoch: Epoch) {
         let (client_id, holder) = (client_id.clone(), Holder::default());
-        if self.news.try_send(ClaimEvent::Released(Owned { client_id, epoch, holder })).is_err() {
+        if self.events.try_send(ClaimEvent::Released(Owned { client_id, epoch, holder })).is_err() {
             self.count(Metric::ClaimsLeft); // the row stays until the id is claimed again
         }
     }
 
     fn entrust(&self, will: LastWill) -> Boxed<'_, ()> {
         match self.this.upgrade() {
-            Some(claims) => Box::pin(claims.entrust_now(vec![will])),
+            Some(claims) => Box::pin(claims.replicate_wills(vec![will])),
             None => Box::pin(std::future::ready(())),
         }
     }
@@ -534,12 +534,12 @@ impl Elsewhere for Claims {
     }
 
     fn will_waits(&self, will: LastWill) {
-        let _ = self.news.try_send(ClaimEvent::Waits(will)); // full: if this node dies, the delay counts from then
+        let _ = self.events.try_send(ClaimEvent::WillDelayed(will)); // full: if this node dies, the delay counts from then
     }
 
     fn withdraw(&self, client_id: &Arc<str>, epoch: Epoch) {
         let (client_id, holder) = (client_id.clone(), Holder::default());
-        if self.news.try_send(ClaimEvent::Withdrawn(Owned { client_id, epoch, holder })).is_err() {
+        if self.events.try_send(ClaimEvent::Withdrawn(Owned { client_id, epoch, holder })).is_err() {
             tracing::warn!("too many withdrawn wills to report: if this node fails, other nodes may send some of them");
         }
     }
@@ -559,7 +559,7 @@ impl Elsewhere for Claims {
     }
 
     fn is_first_copy(&self, id: mqtt::MessageId) -> bool {
-        self.is_first(id)
+        self.is_new(id)
     }
 
     fn has_seen(&self, id: mqtt::MessageId) -> bool {
@@ -570,7 +570,7 @@ impl Elsewhere for Claims {
     }
 
     fn clean_since(&self, client_id: &str) -> Epoch {
-        self.engine.lock().ends.surely_clean_since(client_id)
+        self.engine.lock().ended.confirmed_clean_since(client_id)
     }
 
     fn is_current(&self, id: mqtt::MessageId) -> bool {
@@ -635,6 +635,6 @@ impl Elsewhere for Claims {
 
 impl Drop for Claims {
     fn drop(&mut self) {
-        self.will_news.notify_one(); // ends the task that waits for it
+        self.wills_changed.notify_one(); // ends the task that waits for it
     }
 }

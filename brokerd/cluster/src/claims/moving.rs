@@ -4,7 +4,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use brokerd_base::registry::{Epoch, Reception, Relayed};
+use brokerd_base::registry::{Epoch, RelayResult, Relayed};
 use bytes::Bytes;
 use proto::claims::received::How;
 use proto::claims::{self as pb, Drain, Found as FoundWire, LetGo, Lookup, reply, request};
@@ -16,9 +16,9 @@ use super::wire::pages;
 
 /// How long to look for the owner. After that, the publisher is refused.
 const RELAY_TIMEOUT: Duration = Duration::from_secs(5);
-const RELAY_GAP: Duration = Duration::from_millis(20);
+const RELAY_RETRY_DELAY: Duration = Duration::from_millis(20);
 /// The longest time that a CONNECT waits for messages on their way to the previous owner.
-pub(super) const HAND_OVER: Duration = Duration::from_secs(2);
+pub(super) const DRAIN_TIMEOUT: Duration = Duration::from_secs(2);
 
 impl Claims {
     pub(super) async fn relay_to_owner(self: Arc<Self>, relayed: Relayed) -> bool {
@@ -36,34 +36,34 @@ impl Claims {
     async fn relay_page(self: &Arc<Self>, relayed: &Relayed, until: Instant) -> bool {
         loop {
             match self.relay_once(relayed, until).await {
-                Reception::Kept | Reception::Gone => return true,
-                Reception::NotHere if Instant::now() >= until => return false,
-                Reception::NotHere => sleep(RELAY_GAP).await,
+                RelayResult::Kept | RelayResult::Gone => return true,
+                RelayResult::NotHere if Instant::now() >= until => return false,
+                RelayResult::NotHere => sleep(RELAY_RETRY_DELAY).await,
             }
         }
     }
 
-    async fn relay_once(self: &Arc<Self>, relayed: &Relayed, until: Instant) -> Reception {
+    async fn relay_once(self: &Arc<Self>, relayed: &Relayed, until: Instant) -> RelayResult {
         let (owner, _) = self.owner_of(&relayed.client_id, until).await.unwrap_or_default();
         if owner == self.node {
-            let Some(owners) = self.owners.get() else { return Reception::NotHere };
-            return timeout_at(until, owners.relayed(relayed.clone())).await.unwrap_or(Reception::NotHere);
+            let Some(owners) = self.owners.get() else { return RelayResult::NotHere };
+            return timeout_at(until, owners.relayed(relayed.clone())).await.unwrap_or(RelayResult::NotHere);
         }
         if owner.is_empty() {
-            return Reception::NotHere;
+            return RelayResult::NotHere;
         }
         let relay = pb::Relay {
             client_id: relayed.client_id.to_string(),
             sid: relayed.sid,
             entries: relayed.entries.iter().map(|entry| entry.to_vec()).collect(),
         };
-        match self.ask(&owner, request::What::Relay(relay), until).await {
+        match self.call(&owner, request::What::Relay(relay), until).await {
             Some(reply::What::Received(received)) => match received.how() {
-                How::Kept => Reception::Kept,
-                How::Gone => Reception::Gone,
-                How::NotHere => Reception::NotHere,
+                How::Kept => RelayResult::Kept,
+                How::Gone => RelayResult::Gone,
+                How::NotHere => RelayResult::NotHere,
             },
-            _ => Reception::NotHere,
+            _ => RelayResult::NotHere,
         }
     }
 
@@ -71,11 +71,11 @@ impl Claims {
     pub(super) async fn owner_of(&self, client_id: &Arc<str>, until: Instant) -> Option<(String, Epoch)> {
         let registrar = self.engine.lock().view().registrar(client_id).to_owned();
         if registrar == self.node {
-            let (found, _) = self.find(client_id.clone()).await;
+            let (found, _) = self.find_owner(client_id.clone()).await;
             return Some((found.owner, found.epoch));
         }
         let lookup = request::What::Lookup(Lookup { client_id: client_id.to_string() });
-        match self.ask(&registrar, lookup, until.min(Instant::now() + self.timeout())).await? {
+        match self.call(&registrar, lookup, until.min(Instant::now() + self.timeout())).await? {
             reply::What::Found(FoundWire { owner, epoch, .. }) => Some((owner, Epoch(epoch))),
             _ => None,
         }
@@ -100,7 +100,7 @@ impl Claims {
 
     pub(super) async fn peer_has_adopted(&self, peer: &str, node: &str) -> bool {
         let asked = request::What::Adopted(pb::Adopted { node: node.to_owned() });
-        let answer = self.ask(peer, asked, Instant::now() + self.timeout()).await;
+        let answer = self.call(peer, asked, Instant::now() + self.timeout()).await;
         matches!(answer, Some(reply::What::Done(pb::Done { held: 1 })))
     }
 
@@ -109,12 +109,12 @@ impl Claims {
         let entries = entries.into_iter().map(Into::into).collect();
         let how = match self.owners.get() {
             Some(owners) => owners.relayed(Relayed { client_id: client_id.into(), sid, entries }).await,
-            None => Reception::NotHere,
+            None => RelayResult::NotHere,
         };
         let how = match how {
-            Reception::Kept => How::Kept,
-            Reception::Gone => How::Gone,
-            Reception::NotHere => How::NotHere,
+            RelayResult::Kept => How::Kept,
+            RelayResult::Gone => How::Gone,
+            RelayResult::NotHere => How::NotHere,
         };
         reply::What::Received(pb::Received { how: how.into() })
     }
@@ -122,7 +122,7 @@ impl Claims {
     /// Asks the previous owner to forward everything that still arrives there.
     pub(super) async fn collect_from(&self, previous: String, client_id: Arc<str>, epoch: Epoch) {
         let let_go = request::What::LetGo(LetGo { client_id: client_id.to_string(), epoch: epoch.0 });
-        if self.ask(&previous, let_go, Instant::now() + HAND_OVER).await.is_none() {
+        if self.call(&previous, let_go, Instant::now() + DRAIN_TIMEOUT).await.is_none() {
             tracing::debug!(
                 client = &*client_id,
                 node = previous,
@@ -143,7 +143,7 @@ impl Claims {
             let most = until.min(Instant::now() + self.timeout());
             let drain = request::What::Drain(Drain { node });
             let drain = async move {
-                claims.ask_once_open(&peer, &drain, most, most).await.is_some() || !claims.peers.may_answer(&peer)
+                claims.call_when_linked(&peer, &drain, most, most).await.is_some() || !claims.peers.may_answer(&peer)
             };
             drains.spawn_on(brokerd_base::boxed(drain), &self.runtime);
         }
@@ -156,8 +156,8 @@ impl Claims {
 
     /// Every node now has the route to the new owner. Forwards the messages that were sent here before, then gives up
     /// the session.
-    pub(super) async fn on_let_go(self: &Arc<Self>, client_id: &Arc<str>, epoch: Epoch) {
-        let until = Instant::now() + HAND_OVER * 4 / 5;
+    pub(super) async fn on_hand_over(self: &Arc<Self>, client_id: &Arc<str>, epoch: Epoch) {
+        let until = Instant::now() + DRAIN_TIMEOUT * 4 / 5;
         if let Some(owners) = self.owners.get()
             && timeout_at(until, owners.may_have(client_id)).await == Ok(true)
         {
@@ -178,6 +178,6 @@ impl Claims {
             }
             self.peers.drained(node).await;
         };
-        timeout(HAND_OVER, drained).await.is_ok()
+        timeout(DRAIN_TIMEOUT, drained).await.is_ok()
     }
 }

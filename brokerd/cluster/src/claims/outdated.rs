@@ -19,9 +19,10 @@ impl Claims {
         for node in others {
             let what = request::What::Outdated(pb::Outdated { client_id: client_id.to_string(), epoch: epoch.0 });
             let claims = self.clone();
-            asked.spawn_on(brokerd_base::boxed(async move { claims.ask_any(&node, what, until).await }), &self.runtime);
+            asked
+                .spawn_on(brokerd_base::boxed(async move { claims.call_raw(&node, what, until).await }), &self.runtime);
         }
-        let mut found = self.has_later(&client_id, epoch).await;
+        let mut found = self.has_later_locally(&client_id, epoch).await;
         while let Some(answer) = asked.join_next().await {
             let later = match answer.ok().flatten() {
                 Some(reply::What::Done(Done { held })) => Some(held > 0),
@@ -39,20 +40,20 @@ impl Claims {
     }
 
     pub(super) async fn on_outdated(&self, client_id: &Arc<str>, epoch: Epoch) -> reply::What {
-        match self.has_later(client_id, epoch).await {
+        match self.has_later_locally(client_id, epoch).await {
             Some(has_later) => reply::What::Done(Done { held: has_later.into() }),
             None => reply::What::Found(pb::Found { claiming: true, ..pb::Found::default() }),
         }
     }
 
-    async fn has_later(&self, client_id: &Arc<str>, epoch: Epoch) -> Option<bool> {
+    async fn has_later_locally(&self, client_id: &Arc<str>, epoch: Epoch) -> Option<bool> {
         // Keep this order: a claim that ends in between has become a session.
         let is_claiming = self.is_claiming(client_id).await;
         let is_here = match self.owners.get() {
             Some(owners) => timeout(self.timeout(), owners.has_later(client_id, epoch)).await.ok()??,
             None => false,
         };
-        if is_here || self.engine.lock().ends.of(client_id) > epoch {
+        if is_here || self.engine.lock().ended.last_epoch(client_id) > epoch {
             return Some(true);
         }
         (!is_claiming).then_some(false)

@@ -48,14 +48,14 @@ impl Claims {
     }
 
     /// Whether a session may exist although this node's workers and rows do not have it.
-    pub(super) fn lacks_proof(&self) -> bool {
+    pub(super) fn may_miss_sessions(&self) -> bool {
         self.has_lost_pin() || self.is_pinned() && self.owners.get().is_none_or(|owners| owners.is_stopping())
     }
 
     /// Waits until a missing row proves that there is no session. Returns false if that takes too long.
-    pub(super) async fn await_proof(&self, until: Instant) -> bool {
+    pub(super) async fn await_sync(&self, until: Instant) -> bool {
         let announced = async {
-            let _first = self.awaiting_proof.lock().await;
+            let _first = self.sync_poll_lock.lock().await;
             while !self.is_in_sync() {
                 sleep(POLL_INTERVAL).await;
             }
@@ -68,14 +68,14 @@ impl Claims {
     pub(super) fn is_owner_unlinked(&self, claimant: &str, client_id: &str) -> bool {
         let member = {
             let engine = self.engine.lock();
-            engine.found(client_id).map(|row| row.owner).filter(|owner| engine.view().contains(owner))
+            engine.owner_info(client_id).map(|row| row.owner).filter(|owner| engine.view().contains(owner))
         };
         member.is_some_and(|owner| owner != self.node && owner != claimant && !self.peers.is_linked(&owner))
     }
 
     pub(super) async fn delete_at(&self, node: String, client_id: Arc<str>, epoch: Epoch) -> Option<Deletion> {
         let let_go = request::What::LetGo(LetGo { client_id: client_id.to_string(), epoch: epoch.0 });
-        match self.ask_any(&node, let_go, Instant::now() + self.timeout()).await? {
+        match self.call_raw(&node, let_go, Instant::now() + self.timeout()).await? {
             reply::What::Done(Done { held: 0 }) => Some(Deletion::Deleted),
             reply::What::Done(_) => Some(Deletion::Refused),
             _ => None,

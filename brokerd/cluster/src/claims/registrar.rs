@@ -10,14 +10,14 @@ use proto::claims::{Done, Granted, Lookup, Superseded, reply, request};
 use tokio::time::{Instant, sleep, timeout_at};
 
 use super::Claims;
-use super::engine::{Decided, Found, Lost, Step};
-use super::lookups::Asked;
-use super::send_wills::TIMEOUT;
+use super::engine::{Decision, LostSession, OwnerInfo, Step};
+use super::lookups::LookupResults;
+use super::send_wills::SYNC_TIMEOUT;
 
 /// Attempts to notify an unresponsive previous owner. The first ones follow quickly, because a lost link reopens
 /// quickly. After the last attempt, the node must announce its sessions, and the response lists those that it has lost.
 const RETRIES: u32 = 14;
-const RETRY_GAPS: std::ops::RangeInclusive<Duration> = Duration::from_millis(50)..=Duration::from_secs(1);
+const RETRY_DELAYS: std::ops::RangeInclusive<Duration> = Duration::from_millis(50)..=Duration::from_secs(1);
 
 impl Claims {
     /// Decides a claim as the registrar of its id.
@@ -48,7 +48,7 @@ impl Claims {
         for _ in 0..2 {
             let until = start + patience * 4 / 5;
             let loss = Loss { epoch, is_clean: claim.clean_start, is_awaited: true, is_alone: false };
-            let (held, has_silent) = self.tell(&decided.losers, &claim.client_id, loss, until).await;
+            let (held, has_silent) = self.notify_losers(&decided.losers, &claim.client_id, loss, until).await;
             if has_silent && claim.is_persistent() && self.is_pinned() {
                 return Err(Refusal::Silent); // the previous owner may still be serving the session
             }
@@ -56,7 +56,7 @@ impl Claims {
             if held < epoch {
                 break;
             }
-            let Some(raised) = self.engine.lock().raise(claimant, claim, epoch, held) else {
+            let Some(raised) = self.engine.lock().raise_epoch(claimant, claim, epoch, held) else {
                 break;
             };
             epoch = raised;
@@ -75,7 +75,7 @@ impl Claims {
     /// Counts wills that were cancelled because their clients returned.
     pub(super) fn count_cancelled(&self) {
         let cancelled = std::mem::take(&mut self.engine.lock().cancelled);
-        self.will_news.notify_one(); // a will whose session ended is due now
+        self.wills_changed.notify_one(); // a will whose session ended is due now
         if cancelled > 0 {
             self.counters.lock().add(Metric::WillsCancelled, cancelled);
         }
@@ -89,8 +89,8 @@ impl Claims {
         claim: &Claim,
         start: Instant,
         patience: Duration,
-    ) -> Result<(Decided, Vec<String>), Refusal> {
-        let (mut asked, mut gone) = (Asked::default(), Vec::new());
+    ) -> Result<(Decision, Vec<String>), Refusal> {
+        let (mut asked, mut gone) = (LookupResults::default(), Vec::new());
         // If this node was too slow, the claimant has started a session alone, and its client may have moved on. A row
         // created now would end the later session, or nobody would remove it.
         let check_time = || if start.elapsed() < patience { Ok(()) } else { Err(Refusal::Silent) };
@@ -98,32 +98,33 @@ impl Claims {
             return Err(Refusal::Silent);
         }
         let mut step = if self.is_pinned() {
-            if claim.is_persistent() && !self.await_proof(start + patience * 3 / 5).await {
+            if claim.is_persistent() && !self.await_sync(start + patience * 3 / 5).await {
                 return Err(Refusal::Silent);
             }
             if claimant != self.node {
-                asked.found.extend(self.found_here(&claim.client_id).await); // local sessions are not announced
+                asked.found.extend(self.local_owner(&claim.client_id).await); // local sessions are not announced
             }
-            if claim.is_persistent() && (self.lacks_proof() || self.is_owner_unlinked(claimant, &claim.client_id)) {
+            if claim.is_persistent() && (self.may_miss_sessions() || self.is_owner_unlinked(claimant, &claim.client_id))
+            {
                 return Err(Refusal::Silent);
             }
             check_time()?;
             self.engine.lock().decide(claimant, claim, &asked.found, &[])
         } else {
             if claimant != self.node {
-                self.note_one(&claim.client_id).await; // the session may have been on this node's disk
+                self.add_local_row(&claim.client_id).await; // the session may have been on this node's disk
             }
             check_time()?;
-            self.engine.lock().begin(claimant, claim)
+            self.engine.lock().begin_decision(claimant, claim)
         };
         loop {
             match step {
                 // A busy node may still have the session. The claimant will ask it, with a longer deadline.
-                Step::Decided(Decided { epoch, previous, losers }) => {
+                Step::Decided(Decision { epoch, previous, losers }) => {
                     let previous = previous.or_else(|| asked.silent.pop());
-                    return Ok((Decided { epoch, previous, losers }, asked.silent));
+                    return Ok((Decision { epoch, previous, losers }, asked.silent));
                 }
-                Step::Ask(peers) => {
+                Step::Query(peers) => {
                     let until = start + patience * 2 / 5;
                     asked = self.look_up(claimant, claim, peers, until).await;
                     if claim.is_orphan && asked.is_claimed {
@@ -131,7 +132,7 @@ impl Claims {
                     }
                 }
                 Step::Verify(rival) => {
-                    if self.has_it_still(&rival, &claim.client_id, start + patience * 3 / 5).await {
+                    if self.still_owns(&rival, &claim.client_id, start + patience * 3 / 5).await {
                         return Err(Refusal::Held);
                     }
                     gone.push(rival);
@@ -143,13 +144,13 @@ impl Claims {
     }
 
     /// Whether an owner has the id or is claiming it. A silent owner keeps the id until it is down.
-    async fn has_it_still(&self, rival: &Found, client_id: &Arc<str>, until: Instant) -> bool {
+    async fn still_owns(&self, rival: &OwnerInfo, client_id: &Arc<str>, until: Instant) -> bool {
         let owner = &rival.owner;
         if *owner == self.node {
-            return self.is_claiming(client_id).await || self.found_here(client_id).await.is_some();
+            return self.is_claiming(client_id).await || self.local_owner(client_id).await.is_some();
         }
         let lookup = request::What::Lookup(Lookup { client_id: client_id.to_string() });
-        match self.ask(owner, lookup, until).await {
+        match self.call(owner, lookup, until).await {
             Some(reply::What::Found(found)) => found.claiming || found.owner == *owner,
             _ => true,
         }
@@ -160,7 +161,7 @@ impl Claims {
     ///
     /// The tasks outlive the caller, whose request may time out. The row has already changed, so nothing else would
     /// close the losers' connections.
-    async fn tell(
+    async fn notify_losers(
         self: &Arc<Self>,
         losers: &[String],
         client_id: &Arc<str>,
@@ -169,12 +170,12 @@ impl Claims {
     ) -> (Epoch, bool) {
         let mut told = Vec::new();
         for loser in losers {
-            let lost = Lost { owner: loser.clone(), client_id: client_id.clone(), loss };
+            let lost = LostSession { owner: loser.clone(), client_id: client_id.clone(), loss };
             let claims = self.clone();
             let tell = async move {
-                let held = claims.tell_one(&lost, until).await;
+                let held = claims.notify_loser(&lost, until).await;
                 if held.is_none() {
-                    claims.tell_later(lost);
+                    claims.notify_later(lost);
                 }
                 held
             };
@@ -192,7 +193,7 @@ impl Claims {
     /// Whether a client has connected to any node since epoch `since`. This node may have been down, so it waits for
     /// its links. If it is the registrar, it may have missed claims and therefore asks all nodes.
     pub(super) async fn has_connected_since(self: Arc<Self>, client_id: Arc<str>, since: Epoch) -> bool {
-        let until = Instant::now() + TIMEOUT;
+        let until = Instant::now() + SYNC_TIMEOUT;
         let (view, others) = {
             let engine = self.engine.lock();
             (engine.view(), engine.others().map(str::to_owned).collect())
@@ -201,7 +202,7 @@ impl Claims {
         let asked: Vec<String> = if *registrar == self.node { others } else { vec![registrar.to_owned()] };
         for node in asked {
             let lookup = request::What::Lookup(Lookup { client_id: client_id.to_string() });
-            let answer = self.ask_once_open(&node, &lookup, until, until).await;
+            let answer = self.call_when_linked(&node, &lookup, until, until).await;
             if matches!(answer, Some(reply::What::Found(found)) if found.epoch > since.0) {
                 return true;
             }
@@ -212,7 +213,7 @@ impl Claims {
     /// Informs other nodes about an id taken without the registrar. An announcement informs the registrar later, but
     /// not if the session has ended by then. Waits until `answered_by`, so that a will of the client precedes its next
     /// messages.
-    pub(super) async fn tell_all_others(
+    pub(super) async fn broadcast_loss(
         self: &Arc<Self>,
         losers: Vec<String>,
         client_id: Arc<str>,
@@ -226,15 +227,15 @@ impl Claims {
         let (claims, until) = (self.clone(), Instant::now() + self.timeout());
         let told = self.runtime.spawn(brokerd_base::boxed(async move {
             let _permit = permit;
-            claims.tell(&losers, &client_id, loss, until).await;
+            claims.notify_losers(&losers, &client_id, loss, until).await;
         }));
         let _ = timeout_at(answered_by, told).await; // this includes the silent registrar
     }
 
     /// Returns the epoch if the previous owner still holds the id, or 0 if it gave the id up. `None` without an answer.
-    async fn tell_one(&self, lost: &Lost, until: Instant) -> Option<Epoch> {
+    async fn notify_loser(&self, lost: &LostSession, until: Instant) -> Option<Epoch> {
         if lost.owner == self.node {
-            return timeout_at(until, self.supersede_here(&lost.client_id, lost.loss)).await.ok();
+            return timeout_at(until, self.supersede_local(&lost.client_id, lost.loss)).await.ok();
         }
         let Loss { epoch, is_clean, is_awaited, is_alone } = lost.loss;
         let superseded = Superseded {
@@ -244,53 +245,53 @@ impl Claims {
             awaited: is_awaited,
             alone: is_alone,
         };
-        match self.ask_soon(&lost.owner, &request::What::Superseded(superseded), until).await {
+        match self.call_retrying(&lost.owner, &request::What::Superseded(superseded), until).await {
             Some(reply::What::Done(Done { held })) if self.clock.merge(held).is_ok() => Some(Epoch(held)),
             _ => None,
         }
     }
 
-    pub(super) fn tell_later(self: &Arc<Self>, mut lost: Lost) {
+    pub(super) fn notify_later(self: &Arc<Self>, mut lost: LostSession) {
         lost.loss.is_awaited = false; // the client does not wait, so its will would come too late
         let Ok(permit) = self.background.clone().try_acquire_owned() else {
-            return self.doubt(lost.owner);
+            return self.request_announcement(lost.owner);
         };
         let claims = Arc::downgrade(self);
         self.runtime.spawn(brokerd_base::boxed(async move {
             let _permit = permit;
-            let mut gap = *RETRY_GAPS.start();
+            let mut gap = *RETRY_DELAYS.start();
             for _ in 0..RETRIES {
                 sleep(gap).await;
-                gap = (gap * 2).min(*RETRY_GAPS.end());
+                gap = (gap * 2).min(*RETRY_DELAYS.end());
                 let Some(claims) = claims.upgrade() else { return };
-                let is_settled = !claims.engine.lock().is_told(&lost.owner);
-                if is_settled || claims.tell_one(&lost, Instant::now() + claims.timeout()).await.is_some() {
+                let is_settled = !claims.engine.lock().is_tracked(&lost.owner);
+                if is_settled || claims.notify_loser(&lost, Instant::now() + claims.timeout()).await.is_some() {
                     return;
                 }
             }
             if let Some(claims) = claims.upgrade() {
-                claims.doubt(lost.owner);
+                claims.request_announcement(lost.owner);
             }
         }));
     }
 
     /// Requests an announcement of all sessions from a node, for as long as it is up.
-    fn doubt(self: &Arc<Self>, node: String) {
-        if self.engine.lock().doubt(&node) {
+    fn request_announcement(self: &Arc<Self>, node: String) {
+        if self.engine.lock().mark_unsynced(&node) {
             self.spawn_announcer(node, Duration::ZERO);
         }
     }
 
     /// Notifies the losers of several ids in sequence. Like [`Self::notify_losers`], this outlives its caller.
-    pub(super) async fn tell_all(self: &Arc<Self>, lost: Vec<Lost>) {
+    pub(super) async fn notify_all(self: &Arc<Self>, lost: Vec<LostSession>) {
         if lost.is_empty() {
             return;
         }
         let claims = self.clone();
         let tell = async move {
             for lost in lost {
-                if claims.tell_one(&lost, Instant::now() + claims.timeout()).await.is_none() {
-                    claims.tell_later(lost);
+                if claims.notify_loser(&lost, Instant::now() + claims.timeout()).await.is_none() {
+                    claims.notify_later(lost);
                 }
             }
         };
@@ -299,15 +300,15 @@ impl Claims {
 
     /// Gives up an id that another node owns from `epoch` on. Returns the epoch if this node holds it with the same or
     /// a higher one, else 0.
-    pub(super) async fn supersede_here(&self, client_id: &Arc<str>, mut loss: Loss) -> Epoch {
-        let here = self.found_here(client_id).await.map(|found| found.epoch);
+    pub(super) async fn supersede_local(&self, client_id: &Arc<str>, mut loss: Loss) -> Epoch {
+        let here = self.local_owner(client_id).await.map(|found| found.epoch);
         if let Some(held) = here.filter(|held| *held >= loss.epoch) {
             return held;
         }
         // The client may have made a clean start while this node was down, and have reconnected since.
-        loss.is_clean |= here.is_some_and(|here| self.engine.lock().ends.clean_since(client_id) > here);
+        loss.is_clean |= here.is_some_and(|here| self.engine.lock().ended.clean_since(client_id) > here);
 
-        self.engine.lock().fence(client_id, loss.epoch);
+        self.engine.lock().record_rival(client_id, loss.epoch);
         if let Some(owners) = self.owners.get() {
             owners.superseded(client_id, loss).await;
         }

@@ -3,23 +3,23 @@
 
 use std::sync::{Arc, Weak};
 
-use brokerd_base::registry::{Boxed, LastWill, Owned, Owners};
+use brokerd_base::registry::{Boxed, LastWill, LocalSessions, Owned};
 use brokerd_base::router::PeerSet;
 use platform::hash::HashMap;
 use tokio::sync::mpsc;
 use tokio::time::{Instant, timeout_at};
 
 use super::Claims;
-use super::send_wills::LARGEST;
+use super::send_wills::MAX_WILL_BYTES;
 use super::view::View;
-use super::wire::{PAGE, PAGE_BYTES};
+use super::wire::{PAGE_BYTES, PAGE_ITEMS};
 
 /// How many sessions are searched for wills at a time, and the bytes of a page of wills. Wills may be large.
-const WILLS: usize = 256;
-pub(super) const WILLS_BYTES: usize = 512 << 10;
+const WILLS_BATCH: usize = 256;
+pub(super) const WILL_PAGE_BYTES: usize = 512 << 10;
 
 /// Requests everything that belongs to `peer` in `view`, but not in `base`. Each peer has at most one request.
-pub(super) struct Order {
+pub(super) struct ScanRequest {
     pub(super) peer: String,
     pub(super) view: Arc<View>,
     pub(super) base: Option<Arc<View>>,
@@ -35,7 +35,7 @@ pub(super) enum Page {
 
 trait Item: Sized {
     const PAGE_BYTES: usize;
-    fn read(owners: &dyn Owners, cursor: u64) -> Boxed<'_, (Vec<Self>, Option<u64>)>;
+    fn read(owners: &dyn LocalSessions, cursor: u64) -> Boxed<'_, (Vec<Self>, Option<u64>)>;
     /// The node that must know this item of `owner`.
     fn receiver<'v>(&self, view: &'v View, owner: &str) -> Option<&'v str>;
     fn bytes(&self) -> usize;
@@ -44,8 +44,8 @@ trait Item: Sized {
 
 impl Item for Owned {
     const PAGE_BYTES: usize = PAGE_BYTES;
-    fn read(owners: &dyn Owners, cursor: u64) -> Boxed<'_, (Vec<Self>, Option<u64>)> {
-        owners.owned(cursor, PAGE)
+    fn read(owners: &dyn LocalSessions, cursor: u64) -> Boxed<'_, (Vec<Self>, Option<u64>)> {
+        owners.owned(cursor, PAGE_ITEMS)
     }
     fn receiver<'v>(&self, view: &'v View, _: &str) -> Option<&'v str> {
         Some(view.registrar(&self.client_id))
@@ -59,12 +59,12 @@ impl Item for Owned {
 }
 
 impl Item for LastWill {
-    const PAGE_BYTES: usize = WILLS_BYTES;
-    fn read(owners: &dyn Owners, cursor: u64) -> Boxed<'_, (Vec<Self>, Option<u64>)> {
-        owners.wills(cursor, WILLS)
+    const PAGE_BYTES: usize = WILL_PAGE_BYTES;
+    fn read(owners: &dyn LocalSessions, cursor: u64) -> Boxed<'_, (Vec<Self>, Option<u64>)> {
+        owners.wills(cursor, WILLS_BATCH)
     }
     fn receiver<'v>(&self, view: &'v View, owner: &str) -> Option<&'v str> {
-        view.executor(owner, &self.client_id).filter(|_| self.size() <= LARGEST)
+        view.executor(owner, &self.client_id).filter(|_| self.size() <= MAX_WILL_BYTES)
     }
     fn bytes(&self) -> usize {
         self.size()
@@ -78,7 +78,7 @@ impl Item for LastWill {
 ///
 /// Each timeout makes a node repeat an announcement. If each repetition took a long pass of its own, a busy node would
 /// cause ever more timeouts. A busy node therefore batches repetitions. A view change does not wait.
-pub(super) async fn run(claims: Weak<Claims>, mut orders_rx: mpsc::Receiver<Order>) {
+pub(super) async fn run(claims: Weak<Claims>, mut orders_rx: mpsc::Receiver<ScanRequest>) {
     let (mut waiting, mut rested) = (Vec::new(), Instant::now());
     while orders_rx.recv_many(&mut waiting, PeerSet::CAPACITY).await > 0 {
         while Instant::now() < rested && waiting.iter().all(|order| order.base.is_none()) {
@@ -90,13 +90,13 @@ pub(super) async fn run(claims: Weak<Claims>, mut orders_rx: mpsc::Receiver<Orde
         let view = claims.engine.lock().view();
         let orders = waiting.drain(..).filter(|order| order.view == view);
         let orders = orders.map(|order| (order.peer.clone(), order)).collect();
-        let mut pass = Pass { claims: &claims, view, orders, read: 0 };
+        let mut pass = Pass { claims: &claims, view, requests: orders, scanned: 0 };
         if pass.distribute::<Owned>().await.is_some() && pass.distribute::<LastWill>().await.is_some() {
-            for order in pass.orders.values() {
+            for order in pass.requests.values() {
                 order.pages.send(Page::End).await.ok();
             }
         }
-        if pass.read > PAGE {
+        if pass.scanned > PAGE_ITEMS {
             rested = Instant::now() + claims.peers.strain();
         }
     }
@@ -105,9 +105,9 @@ pub(super) async fn run(claims: Weak<Claims>, mut orders_rx: mpsc::Receiver<Orde
 struct Pass<'c> {
     claims: &'c Claims,
     view: Arc<View>,
-    orders: HashMap<String, Order>,
+    requests: HashMap<String, ScanRequest>,
     /// The number of sessions and wills so far.
-    read: usize,
+    scanned: usize,
 }
 
 impl Pass<'_> {
@@ -116,30 +116,30 @@ impl Pass<'_> {
         let (owners, node) = (self.claims.owners()?, &self.claims.node);
         let (mut pages, mut cursor) = (HashMap::<&str, (Vec<T>, usize)>::default(), Some(0));
         while let Some(at) = cursor {
-            self.orders.retain(|_, order| !order.pages.is_closed());
-            if self.orders.is_empty() || self.claims.engine.lock().view() != self.view {
+            self.requests.retain(|_, order| !order.pages.is_closed());
+            if self.requests.is_empty() || self.claims.engine.lock().view() != self.view {
                 return None;
             }
             let (items, next) = T::read(&*owners, at).await;
             cursor = next;
-            self.read += items.len();
+            self.scanned += items.len();
             for item in items {
                 let Some(peer) = item.receiver(&self.view, node) else { continue };
-                let Some(order) = self.orders.get(peer) else { continue };
+                let Some(order) = self.requests.get(peer) else { continue };
                 if order.base.as_ref().is_some_and(|base| item.receiver(base, node) == Some(peer)) {
                     continue;
                 }
                 let (page, bytes) = pages.entry(peer).or_default();
                 *bytes += item.bytes();
                 page.push(item);
-                if page.len() == PAGE || *bytes >= T::PAGE_BYTES {
+                if page.len() == PAGE_ITEMS || *bytes >= T::PAGE_BYTES {
                     *bytes = 0;
                     order.pages.send(T::page(std::mem::take(page))).await.ok();
                 }
             }
         }
         for (peer, (page, _)) in pages {
-            if let Some(order) = self.orders.get(peer).filter(|_| !page.is_empty()) {
+            if let Some(order) = self.requests.get(peer).filter(|_| !page.is_empty()) {
                 order.pages.send(T::page(page)).await.ok();
             }
         }

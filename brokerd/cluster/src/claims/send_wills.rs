@@ -13,61 +13,61 @@ use tokio::sync::Notify;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 
 use super::Claims;
-use super::scan::WILLS_BYTES;
-use super::wills::Orphan;
-use super::wire::{from_will, from_wire, id_pages, to_will, to_wire};
+use super::scan::WILL_PAGE_BYTES;
+use super::wills::OrphanedWill;
+use super::wire::{decode_will, encode_will, from_wire, id_pages, to_wire};
 
 /// Larger wills stay on their own node.
-pub(super) const LARGEST: usize = 256 << 10;
+pub(super) const MAX_WILL_BYTES: usize = 256 << 10;
 /// How long a due will waits until all nodes have announced their sessions. One of them may have the client.
-pub(super) const TIMEOUT: Duration = Duration::from_secs(5);
+pub(super) const SYNC_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long a CONNECT waits for another node to store its will. A silent node gets the will later.
-const AT_ONCE: Duration = Duration::from_millis(250);
+const CONNECT_WAIT: Duration = Duration::from_millis(250);
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// How often to repeat a withdrawal that was not confirmed, once a second.
 const RETRIES: u32 = 10;
-const RETRY_GAP: Duration = Duration::from_secs(1);
+const RETRY_DELAY: Duration = Duration::from_secs(1);
 
 impl Claims {
-    fn entrustment(&self, wills: &[LastWill], withdrawn: Vec<Owned>) -> request::What {
-        let wills = wills.iter().map(to_will).collect();
+    fn wills_request(&self, wills: &[LastWill], withdrawn: Vec<Owned>) -> request::What {
+        let wills = wills.iter().map(encode_will).collect();
         let instance = self.engine.lock().instance;
         let withdrawn = to_wire(withdrawn);
         request::What::Entrust(Entrust { wills, withdrawn, instance, withdraws_all: false })
     }
 
     /// Sends wills to the nodes that must hold them. A silent node gets them later, with an announcement.
-    pub(super) async fn entrust_now(self: Arc<Self>, wills: Vec<LastWill>) {
+    pub(super) async fn replicate_wills(self: Arc<Self>, wills: Vec<LastWill>) {
         let view = self.engine.lock().view();
         let mut pages = HashMap::<&str, (Vec<LastWill>, usize)>::default();
         for will in wills {
             let Some(executor) = view.executor(&self.node, &will.client_id) else { return };
-            if will.size() > LARGEST {
+            if will.size() > MAX_WILL_BYTES {
                 self.count(Metric::WillsRefused);
                 continue;
             }
             let (page, bytes) = pages.entry(executor).or_default();
             *bytes += will.size();
             page.push(will);
-            if *bytes >= WILLS_BYTES {
+            if *bytes >= WILL_PAGE_BYTES {
                 *bytes = 0;
-                self.entrust_page(executor, &std::mem::take(page)).await;
+                self.replicate_page(executor, &std::mem::take(page)).await;
             }
         }
         for (executor, (page, _)) in pages.into_iter().filter(|(_, (page, _))| !page.is_empty()) {
-            self.entrust_page(executor, &page).await;
+            self.replicate_page(executor, &page).await;
         }
     }
 
-    async fn entrust_page(self: &Arc<Self>, executor: &str, page: &[LastWill]) {
-        let until = Instant::now() + self.timeout().min(AT_ONCE);
-        self.entrust_to(executor, page, until).await;
+    async fn replicate_page(self: &Arc<Self>, executor: &str, page: &[LastWill]) {
+        let until = Instant::now() + self.timeout().min(CONNECT_WAIT);
+        self.replicate_to(executor, page, until).await;
     }
 
     /// Returns false if the node did not answer. A new announcement then repeats everything.
-    pub(super) async fn entrust_to(self: &Arc<Self>, executor: &str, wills: &[LastWill], until: Instant) -> bool {
-        let is_told = self.ask_any(executor, self.entrustment(wills, Vec::new()), until).await.is_some();
-        if !is_told && self.engine.lock().distrust(executor) {
+    pub(super) async fn replicate_to(self: &Arc<Self>, executor: &str, wills: &[LastWill], until: Instant) -> bool {
+        let is_told = self.call_raw(executor, self.wills_request(wills, Vec::new()), until).await.is_some();
+        if !is_told && self.engine.lock().reset_announced(executor) {
             self.spawn_announcer(executor.to_owned(), self.timeout);
         }
         is_told
@@ -85,7 +85,7 @@ impl Claims {
         self.runtime.spawn(brokerd_base::boxed(async move {
             let _permit = permit;
             for _ in 0..RETRIES {
-                sleep(RETRY_GAP).await;
+                sleep(RETRY_DELAY).await;
                 let Some(claims) = claims.upgrade() else { return };
                 if !claims.engine.lock().view().contains(&executor) {
                     return;
@@ -102,8 +102,8 @@ impl Claims {
     async fn withdraw_pages(&self, executor: &str, withdrawn: &mut Vec<Owned>) {
         let mut told = 0;
         for page in id_pages(withdrawn) {
-            let what = self.entrustment(&[], page.to_vec());
-            if self.ask_any(executor, what, Instant::now() + self.timeout()).await.is_none() {
+            let what = self.wills_request(&[], page.to_vec());
+            if self.call_raw(executor, what, Instant::now() + self.timeout()).await.is_none() {
                 break;
             }
             told += page.len();
@@ -117,15 +117,15 @@ impl Claims {
         let all = Entrust { withdraws_all: true, ..Entrust::default() };
         for other in others {
             let until = Instant::now() + self.timeout();
-            let _ = self.ask_any(&other, request::What::Entrust(all.clone()), until).await; // silent: it may send them
+            let _ = self.call_raw(&other, request::What::Entrust(all.clone()), until).await; // silent: it may send them
         }
     }
 
     /// Makes the wills of a fenced node due before its round ends. Only this node has them, and it may fail during the
     /// import.
     pub(crate) fn send_wills_of(&self, node: &str) {
-        self.engine.lock().wills.lost(node);
-        self.will_news.notify_one();
+        self.engine.lock().wills.on_owner_lost(node);
+        self.wills_changed.notify_one();
     }
 
     /// Drops the wills held for other nodes after this node has left. Their own cluster sends them.
@@ -135,7 +135,7 @@ impl Claims {
 
     pub(super) fn on_entrust(&self, from: &str, entrust: Entrust) -> Result<reply::What, String> {
         let Entrust { wills, withdrawn, instance, withdraws_all } = entrust;
-        let wills = wills.into_iter().map(from_will).collect::<Result<Vec<LastWill>, String>>()?;
+        let wills = wills.into_iter().map(decode_will).collect::<Result<Vec<LastWill>, String>>()?;
         let mut refused = 0;
         {
             let mut engine = self.engine.lock();
@@ -146,7 +146,7 @@ impl Claims {
                 engine.wills.withdraw(from, &client_id, epoch);
             }
             for will in wills {
-                refused += u64::from(!engine.wills.entrust(from, instance, will));
+                refused += u64::from(!engine.wills.insert(from, instance, will));
             }
         }
         if refused > 0 {
@@ -157,9 +157,9 @@ impl Claims {
 
     /// Whether this node has not seen the will before. Counts repeated ones. An event about a client must belong to its
     /// latest connection.
-    pub(super) fn is_first(&self, id: MessageId) -> bool {
+    pub(super) fn is_new(&self, id: MessageId) -> bool {
         if let Some(order) = event_order(id) {
-            return self.is_latest(id.origin, order);
+            return self.is_latest_event(id.origin, order);
         }
         let is_first = {
             let mut seen = self.seen_wills.lock();
@@ -175,7 +175,7 @@ impl Claims {
         is_first
     }
 
-    fn is_latest(&self, client: u64, event: (Epoch, bool)) -> bool {
+    fn is_latest_event(&self, client: u64, event: (Epoch, bool)) -> bool {
         let mut seen = self.seen_events.lock();
         // Another node may have reported the disconnect by mistake. Further events of the connection correct that.
         let is_late = |last: &(Epoch, bool)| event.0 < last.0 || event == *last && event.1;
@@ -191,18 +191,18 @@ impl Claims {
     /// Sends wills from a client's connections to failed or silent nodes, before the client is admitted. Otherwise they
     /// would overtake its next messages. Wills that still wait for their delay are void, unless the session ends.
     pub(super) async fn send_wills_first(&self, client_id: &Arc<str>, loss: Loss, is_owner_silent: bool) {
-        let due = self.engine.lock().wills.call_in(client_id, loss, is_owner_silent);
+        let due = self.engine.lock().wills.take_for_client(client_id, loss, is_owner_silent);
         let Some(owners) = self.owners().filter(|_| !due.is_empty()) else { return };
         for will in due {
             self.count(Metric::WillsSent);
-            let _ = timeout(AT_ONCE, owners.send_will(will)).await; // do not wait for slow workers
+            let _ = timeout(CONNECT_WAIT, owners.send_will(will)).await; // do not wait for slow workers
         }
     }
 
-    async fn carry_out_one(self: &Arc<Self>, orphan: Orphan) {
-        let Orphan { will, owner, can_be_cancelled } = orphan;
+    async fn publish_orphan(self: &Arc<Self>, orphan: OrphanedWill) {
+        let OrphanedWill { will, owner, can_be_cancelled } = orphan;
         if can_be_cancelled {
-            let (found, _) = self.find(client_of(&will.client_id).into()).await;
+            let (found, _) = self.find_owner(client_of(&will.client_id).into()).await;
             if found.epoch > will.epoch {
                 return self.count(Metric::WillsCancelled);
             }
@@ -237,14 +237,14 @@ pub(super) async fn run(claims: Weak<Claims>, news: Arc<Notify>) {
             continue;
         }
         let Some(claims) = claims.upgrade() else { return };
-        if !claims.is_in_sync() && at.elapsed() < TIMEOUT {
+        if !claims.is_in_sync() && at.elapsed() < SYNC_TIMEOUT {
             drop(claims);
             sleep(POLL_INTERVAL).await;
             continue;
         }
         let due = claims.engine.lock().wills.take_due();
         if let Some(orphan) = due {
-            claims.carry_out_one(orphan).await;
+            claims.publish_orphan(orphan).await;
         }
     }
 }

@@ -27,10 +27,10 @@ impl View {
     }
 
     pub(super) fn contains(&self, name: &str) -> bool {
-        self.place(name).is_some()
+        self.index_of(name).is_some()
     }
 
-    fn place(&self, name: &str) -> Option<usize> {
+    fn index_of(&self, name: &str) -> Option<usize> {
         self.nodes.binary_search_by(|(node, _)| node.as_str().cmp(name)).ok()
     }
 
@@ -50,16 +50,16 @@ impl View {
 
     /// The node with the highest rendezvous hash. Of equal hashes, the last name wins.
     pub(super) fn registrar(&self, client_id: &str) -> &str {
-        self.highest(client_id, None).unwrap_or_default()
+        self.best_node(client_id, None).unwrap_or_default()
     }
 
     /// The node that sends a client's will or last event if `owner` fails. It is then also the registrar of the client.
     pub(super) fn executor(&self, owner: &str, client_id: &str) -> Option<&str> {
-        self.highest(client_of(client_id), self.place(owner))
+        self.best_node(client_of(client_id), self.index_of(owner))
     }
 
     /// A change of the view runs this for every session, so the loop has no branch that depends on a hash.
-    fn highest(&self, client_id: &str, except: Option<usize>) -> Option<&str> {
+    fn best_node(&self, client_id: &str, except: Option<usize>) -> Option<&str> {
         let (id, mut best) = (fnv(FNV_OFFSET, client_id.as_bytes()), (0, usize::MAX));
         for (place, (_, node)) in self.nodes.iter().enumerate().filter(|(place, _)| Some(*place) != except) {
             let hash = mix(node ^ id);
@@ -95,7 +95,7 @@ mod tests {
     }
 
     #[test]
-    fn a_node_that_comes_or_goes_moves_only_its_own_ids() {
+    fn joining_node_moves_only_its_own_ids() {
         let (three, four) = (view(&["a", "b", "c"]), view(&["a", "b", "c", "d"]));
         for id in ids() {
             let (before, after) = (three.registrar(&id), four.registrar(&id));
@@ -113,7 +113,7 @@ mod tests {
     }
 
     #[test]
-    fn who_holds_a_will_is_the_registrar_once_its_owner_is_gone() {
+    fn executor_becomes_registrar_when_owner_fails() {
         let (all, rest) = (view(&["a", "b", "c"]), view(&["b", "c"]));
         for id in ids() {
             assert_eq!(all.executor("a", &id), Some(rest.registrar(&id)));
@@ -122,7 +122,7 @@ mod tests {
     }
 
     #[test]
-    fn the_choice_is_the_same_in_every_version() {
+    fn registrar_hash_is_stable() {
         // Expected values are literals. Changing them means changing the protocol.
         let view = view(&["c", "a", "b", "a"]);
         let chosen: Vec<_> = ["pump", "fan", "valve", "", "é"].iter().map(|id| view.registrar(id)).collect();

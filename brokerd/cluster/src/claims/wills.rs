@@ -13,7 +13,7 @@ use mqtt::MessageId;
 use platform::hash::HashMap;
 use tokio::time::Instant;
 
-struct Held {
+struct StoredWill {
     will: LastWill,
     /// Identifies the run of the node that sent the will.
     instance: u64,
@@ -24,45 +24,45 @@ struct Held {
 }
 
 #[derive(Debug)]
-pub(super) struct Orphan {
+pub(super) struct OrphanedWill {
     pub(super) will: LastWill,
     pub(super) owner: Arc<str>,
     pub(super) can_be_cancelled: bool,
 }
 
 /// The order in which wills are due. The number distinguishes equal times.
-type Turn = (Instant, u64);
+type DueKey = (Instant, u64);
 
 pub(super) struct Wills {
-    held: HashMap<Arc<str>, HashMap<Arc<str>, Held>>,
-    due: BTreeMap<Turn, Orphan>,
-    by_client: HashMap<Arc<str>, Turn>,
-    number: u64,
+    by_owner: HashMap<Arc<str>, HashMap<Arc<str>, StoredWill>>,
+    due: BTreeMap<DueKey, OrphanedWill>,
+    by_client: HashMap<Arc<str>, DueKey>,
+    sequence: u64,
     bytes: usize,
     limit: usize,
     /// Withdrawn wills, which an announcement in progress must not restore.
-    over: Recent<MessageId, ()>,
+    withdrawn: Recent<MessageId, ()>,
 }
 
 impl Wills {
     pub(super) fn new(limit: usize) -> Self {
         let (held, due, by_client) = (HashMap::default(), BTreeMap::new(), HashMap::default());
-        Self { held, due, by_client, number: 0, bytes: 0, limit, over: Recent::default() }
+        Self { by_owner: held, due, by_client, sequence: 0, bytes: 0, limit, withdrawn: Recent::default() }
     }
 
     #[cfg(test)]
-    pub(super) fn load(&self) -> (usize, usize) {
-        (self.held.values().map(HashMap::len).sum::<usize>() + self.due.len(), self.bytes)
+    pub(super) fn usage(&self) -> (usize, usize) {
+        (self.by_owner.values().map(HashMap::len).sum::<usize>() + self.due.len(), self.bytes)
     }
 
     /// Stores or updates a node's will. Returns false if that would exceed the limit.
-    pub(super) fn entrust(&mut self, owner: &str, instance: u64, will: LastWill) -> bool {
+    pub(super) fn insert(&mut self, owner: &str, instance: u64, will: LastWill) -> bool {
         let (client_id, epoch) = (will.client_id.clone(), will.epoch);
-        if self.over.get(&will_id(&client_id, epoch)).is_some() {
+        if self.withdrawn.get(&will_id(&client_id, epoch)).is_some() {
             return true;
         }
-        self.back_with(owner, &client_id, epoch);
-        let known = self.held.get(owner).and_then(|wills| wills.get(&client_id));
+        self.cancel_due(owner, &client_id, epoch);
+        let known = self.by_owner.get(owner).and_then(|wills| wills.get(&client_id));
         if known.is_some_and(|held| held.will.epoch > epoch) {
             return true; // a late message about an earlier connection
         }
@@ -73,42 +73,42 @@ impl Wills {
         }
         self.bytes = self.bytes - freed + will.size();
         let due = will.due_in.map(|left| Instant::now() + left);
-        let held = Held { will, instance, due, has_ended: false };
-        match self.held.get_mut(owner) {
+        let held = StoredWill { will, instance, due, has_ended: false };
+        match self.by_owner.get_mut(owner) {
             Some(wills) => drop(wills.insert(client_id, held)),
-            None => drop(self.held.insert(owner.into(), HashMap::from_iter([(client_id, held)]))),
+            None => drop(self.by_owner.insert(owner.into(), HashMap::from_iter([(client_id, held)]))),
         }
         true
     }
 
     /// A node that seemed to have failed still has the client, so its will is not due.
-    fn back_with(&mut self, owner: &str, client_id: &str, epoch: Epoch) {
+    fn cancel_due(&mut self, owner: &str, client_id: &str, epoch: Epoch) {
         let Some(turn) = self.by_client.get(client_id).copied() else { return };
         let is_it = self.due.get(&turn).is_some_and(|it| it.will.epoch <= epoch && &*it.owner == owner);
         if is_it {
-            self.drop_due(turn);
+            self.remove_due(turn);
         }
     }
 
     pub(super) fn withdraw(&mut self, owner: &str, client_id: &str, epoch: Epoch) {
-        self.over.note(will_id(client_id, epoch), ());
-        self.back_with(owner, client_id, epoch);
+        self.withdrawn.note(will_id(client_id, epoch), ());
+        self.cancel_due(owner, client_id, epoch);
         self.remove(owner, client_id, epoch);
     }
 
     fn remove(&mut self, owner: &str, client_id: &str, up_to: Epoch) {
-        let Some(wills) = self.held.get_mut(owner) else { return };
+        let Some(wills) = self.by_owner.get_mut(owner) else { return };
         if wills.get(client_id).is_some_and(|held| held.will.epoch <= up_to) {
             let held = wills.remove(client_id);
             self.bytes -= held.map_or(0, |held| held.will.size());
         }
         if wills.is_empty() {
-            self.held.remove(owner);
+            self.by_owner.remove(owner);
         }
     }
 
     pub(super) fn withdraw_all(&mut self, owner: &str) {
-        let wills = self.held.remove(owner).unwrap_or_default();
+        let wills = self.by_owner.remove(owner).unwrap_or_default();
         self.bytes -= wills.values().map(|held| held.will.size()).sum::<usize>();
     }
 
@@ -117,33 +117,34 @@ impl Wills {
         *self = Self::new(self.limit);
     }
 
-    pub(super) fn lost(&mut self, owner: &str) {
-        let Some((owner, wills)) = self.held.remove_entry(owner) else { return };
-        wills.into_values().for_each(|held| self.fall_due(&owner, held));
+    pub(super) fn on_owner_lost(&mut self, owner: &str) {
+        let Some((owner, wills)) = self.by_owner.remove_entry(owner) else { return };
+        wills.into_values().for_each(|held| self.schedule(&owner, held));
     }
 
     /// Handles a completed announcement of a node. Wills from earlier starts of this node become due.
-    pub(super) fn began_anew(&mut self, owner: &str, instance: u64) {
-        let Some((name, mut wills)) = self.held.remove_entry(owner) else { return };
-        let earlier: Vec<Held> = wills.extract_if(|_, held| held.instance != instance).map(|(_, held)| held).collect();
-        earlier.into_iter().for_each(|held| self.fall_due(&name, held));
+    pub(super) fn on_announced(&mut self, owner: &str, instance: u64) {
+        let Some((name, mut wills)) = self.by_owner.remove_entry(owner) else { return };
+        let earlier: Vec<StoredWill> =
+            wills.extract_if(|_, held| held.instance != instance).map(|(_, held)| held).collect();
+        earlier.into_iter().for_each(|held| self.schedule(&name, held));
         if !wills.is_empty() {
-            self.held.insert(name, wills);
+            self.by_owner.insert(name, wills);
         }
     }
 
-    fn fall_due(&mut self, owner: &Arc<str>, held: Held) {
-        let Held { will, due, has_ended, .. } = held;
+    fn schedule(&mut self, owner: &Arc<str>, held: StoredWill) {
+        let StoredWill { will, due, has_ended, .. } = held;
         let delay = if has_ended { Duration::ZERO } else { will.delay() };
         let now = Instant::now();
-        self.number += 1;
-        let turn = (due.unwrap_or(now + delay).max(now), self.number);
+        self.sequence += 1;
+        let turn = (due.unwrap_or(now + delay).max(now), self.sequence);
         let can_be_cancelled = !delay.is_zero();
         self.by_client.insert(will.client_id.clone(), turn);
-        self.due.insert(turn, Orphan { will, owner: owner.clone(), can_be_cancelled });
+        self.due.insert(turn, OrphanedWill { will, owner: owner.clone(), can_be_cancelled });
     }
 
-    fn drop_due(&mut self, turn: Turn) -> Option<Orphan> {
+    fn remove_due(&mut self, turn: DueKey) -> Option<OrphanedWill> {
         let orphan = self.due.remove(&turn)?;
         self.bytes -= orphan.will.size();
         if self.by_client.get(&orphan.will.client_id) == Some(&turn) {
@@ -154,9 +155,9 @@ impl Wills {
 
     /// Applies a granted claim. Returns whether it cancels a will. Only a will with a delay can be cancelled. A clean
     /// start ends the old session and thus does not cancel the will (5.0 section 3.1.3.2.2).
-    pub(super) fn claimed(&mut self, client_id: &str, epoch: Epoch, is_clean: bool) -> bool {
+    pub(super) fn on_claim(&mut self, client_id: &str, epoch: Epoch, is_clean: bool) -> bool {
         if is_clean {
-            let held = self.held.values_mut().filter_map(|wills| wills.get_mut(client_id));
+            let held = self.by_owner.values_mut().filter_map(|wills| wills.get_mut(client_id));
             held.filter(|held| held.will.epoch < epoch).for_each(|held| {
                 held.has_ended = true;
                 held.due = None;
@@ -168,30 +169,31 @@ impl Wills {
         }
         let is_void = !is_clean && self.due.get(&turn).is_some_and(|orphan| orphan.can_be_cancelled);
         if is_void {
-            self.drop_due(turn);
+            self.remove_due(turn);
         }
         is_void
     }
 
     /// Takes the wills to send before a client is admitted. These belong to failed nodes. If the client's last node is
     /// silent, they include the wills held here for it.
-    pub(super) fn call_in(&mut self, client_id: &Arc<str>, loss: Loss, is_owner_silent: bool) -> Vec<LastWill> {
+    pub(super) fn take_for_client(&mut self, client_id: &Arc<str>, loss: Loss, is_owner_silent: bool) -> Vec<LastWill> {
         let (mut called, is_clean) = (Vec::new(), loss.is_clean);
-        let is_orphan_due = |orphan: &Orphan| orphan.will.epoch < loss.epoch && (is_clean || !orphan.can_be_cancelled);
+        let is_orphan_due =
+            |orphan: &OrphanedWill| orphan.will.epoch < loss.epoch && (is_clean || !orphan.can_be_cancelled);
         if let Some(turn) = self.by_client.get(client_id).copied()
             && self.due.get(&turn).is_some_and(is_orphan_due)
         {
-            called.extend(self.drop_due(turn).map(|orphan| orphan.will));
+            called.extend(self.remove_due(turn).map(|orphan| orphan.will));
         }
         if is_owner_silent {
-            let is_due = |held: &Held| held.will.epoch < loss.epoch && (is_clean || held.will.delay().is_zero());
-            for wills in self.held.values_mut() {
+            let is_due = |held: &StoredWill| held.will.epoch < loss.epoch && (is_clean || held.will.delay().is_zero());
+            for wills in self.by_owner.values_mut() {
                 let held = wills.get(client_id).is_some_and(is_due).then(|| wills.remove(client_id)).flatten();
                 called.extend(held.map(|held| held.will).inspect(|will| self.bytes -= will.size()));
             }
-            self.held.retain(|_, wills| !wills.is_empty());
+            self.by_owner.retain(|_, wills| !wills.is_empty());
         }
-        called.iter().for_each(|will| self.over.note(will_id(client_id, will.epoch), ()));
+        called.iter().for_each(|will| self.withdrawn.note(will_id(client_id, will.epoch), ()));
         called
     }
 
@@ -199,18 +201,18 @@ impl Wills {
         self.due.first_key_value().map(|((at, _), _)| *at)
     }
 
-    pub(super) fn take_due(&mut self) -> Option<Orphan> {
+    pub(super) fn take_due(&mut self) -> Option<OrphanedWill> {
         let turn = *self.due.first_key_value()?.0;
-        if turn.0 <= Instant::now() { self.drop_due(turn) } else { None }
+        if turn.0 <= Instant::now() { self.remove_due(turn) } else { None }
     }
 
     /// Drops wills of live nodes that another node must hold now.
     pub(super) fn sweep(&mut self, is_ours: impl Fn(&str, &str) -> bool) {
-        for (owner, wills) in &mut self.held {
+        for (owner, wills) in &mut self.by_owner {
             for (_, held) in wills.extract_if(|id, _| !is_ours(owner, id)) {
                 self.bytes -= held.will.size();
             }
         }
-        self.held.retain(|_, wills| !wills.is_empty());
+        self.by_owner.retain(|_, wills| !wills.is_empty());
     }
 }

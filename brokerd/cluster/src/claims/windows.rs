@@ -1,5 +1,5 @@
 //! Limits the open requests to a peer that are caused by connecting clients. Further requests queue until their
-//! deadline. A link refuses requests beyond [`IN_FLIGHT`], which the caller would mistake for an unresponsive peer.
+//! deadline. A link refuses requests beyond [`MAX_IN_FLIGHT`], which the caller would mistake for an unresponsive peer.
 
 use std::sync::Arc;
 
@@ -8,12 +8,12 @@ use platform::hash::HashMap;
 use proto::claims::request::What;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
-use crate::links::asks::IN_FLIGHT;
+use crate::links::requests::MAX_IN_FLIGHT;
 
 /// The nested and the direct window leave a quarter of a link to replicas, views, announcements and operators.
-const SIZE: usize = IN_FLIGHT * 3 / 8;
+const WINDOW_SIZE: usize = MAX_IN_FLIGHT * 3 / 8;
 /// The open lookups of the whole cluster. Every node may ask every other one, and each such pair has an equal share.
-const LOOKUPS: usize = 8_192;
+const MAX_LOOKUPS: usize = 8_192;
 
 #[derive(Clone, Copy)]
 enum Window {
@@ -29,7 +29,7 @@ pub(super) struct Windows(Mutex<HashMap<String, [Arc<Semaphore>; 3]>>);
 
 impl Windows {
     /// Waits until the request may be sent. Hold the permit until the response arrives.
-    pub(super) async fn enter(&self, node: &str, what: &What) -> Option<OwnedSemaphorePermit> {
+    pub(super) async fn acquire(&self, node: &str, what: &What) -> Option<OwnedSemaphorePermit> {
         let window = match what {
             What::Claim(_) | What::Fetch(_) | What::LetGo(_) => Window::Nested,
             What::Superseded(_) | What::Lookup(_) | What::Entrust(_) => Window::Direct,
@@ -39,14 +39,14 @@ impl Windows {
     }
 
     /// Waits until a lookup fits into the share for `node`, in a cluster of `nodes` nodes.
-    pub(super) async fn enter_lookup(&self, node: &str, nodes: usize) -> Option<OwnedSemaphorePermit> {
+    pub(super) async fn acquire_lookup(&self, node: &str, nodes: usize) -> Option<OwnedSemaphorePermit> {
         // A share fits into the direct window, and holds at least one lookup.
-        let weight = (nodes * (nodes - 1)).clamp(LOOKUPS.div_ceil(SIZE), LOOKUPS) as u32;
+        let weight = (nodes * (nodes - 1)).clamp(MAX_LOOKUPS.div_ceil(WINDOW_SIZE), MAX_LOOKUPS) as u32;
         self.window(node, Window::Lookups).acquire_many_owned(weight).await.ok()
     }
 
     fn window(&self, node: &str, window: Window) -> Arc<Semaphore> {
-        let new = || [SIZE, SIZE, LOOKUPS].map(|size| Arc::new(Semaphore::new(size)));
+        let new = || [WINDOW_SIZE, WINDOW_SIZE, MAX_LOOKUPS].map(|size| Arc::new(Semaphore::new(size)));
         self.0.lock().entry_ref(node).or_insert_with(new)[window as usize].clone()
     }
 

@@ -14,10 +14,10 @@ use proto::claims::{self as pb, Refused, Reply, Request, reply, request};
 use tokio::time::{Instant, timeout_at};
 
 use super::Claims;
-use super::send_wills::LARGEST;
+use super::send_wills::MAX_WILL_BYTES;
 use crate::versions;
 
-pub(super) const PAGE: usize = 1_000;
+pub(super) const PAGE_ITEMS: usize = 1_000;
 /// Limit for bytes in one request. Clients choose the length of ids and messages.
 pub(super) const PAGE_BYTES: usize = 256 << 10;
 
@@ -38,15 +38,15 @@ pub(super) fn id_pages(owned: &[Owned]) -> impl Iterator<Item = &[Owned]> {
 
 impl Claims {
     /// Sends a request and returns the answer. `None` if there is none in time, or a refusal.
-    pub(super) async fn ask(&self, node: &str, what: request::What, until: Instant) -> Option<reply::What> {
-        let answer = self.ask_any(node, what, until).await?;
-        self.used(node, answer)
+    pub(super) async fn call(&self, node: &str, what: request::What, until: Instant) -> Option<reply::What> {
+        let answer = self.call_raw(node, what, until).await?;
+        self.filter_refusal(node, answer)
     }
 
-    pub(super) fn used(&self, node: &str, answer: reply::What) -> Option<reply::What> {
+    pub(super) fn filter_refusal(&self, node: &str, answer: reply::What) -> Option<reply::What> {
         match answer {
             reply::What::Refused(Refused { reason }) => {
-                if self.said_unused.allows(Instant::now()) {
+                if self.ignored_log.allows(Instant::now()) {
                     tracing::warn!(node, reason, "ignored an answer about a client id");
                 }
                 None
@@ -58,11 +58,11 @@ impl Claims {
     /// Like [`Claims::call`], but returns refusals. An older node refuses requests that it does not know. Invalid
     /// responses and those with a clock too far ahead count as refusals: the node has received the request, and a retry
     /// would give the same result.
-    pub(super) async fn ask_any(&self, node: &str, mut what: request::What, until: Instant) -> Option<reply::What> {
+    pub(super) async fn call_raw(&self, node: &str, mut what: request::What, until: Instant) -> Option<reply::What> {
         let began = Instant::now();
-        let Ok(_permit) = timeout_at(until, self.windows.enter(node, &what)).await else {
+        let Ok(_permit) = timeout_at(until, self.windows.acquire(node, &what)).await else {
             self.count(Metric::ClaimsUnsent);
-            return quiet(node, &"too many earlier requests are open");
+            return log_no_answer(node, &"too many earlier requests are open");
         };
         if let request::What::Claim(claim) = &mut what {
             let waited = u32::try_from(began.elapsed().as_millis()).unwrap_or(u32::MAX);
@@ -76,8 +76,8 @@ impl Claims {
         let answer = self.peers.request(node, Bytes::from(request.encode_to_vec()), patience);
         let bytes = match timeout_at(until, answer).await {
             Ok(Ok(bytes)) => bytes,
-            Ok(Err(error)) => return quiet(node, &error),
-            Err(_) => return quiet(node, &"no answer in time"),
+            Ok(Err(error)) => return log_no_answer(node, &error),
+            Err(_) => return log_no_answer(node, &"no answer in time"),
         };
         let believed =
             |reply: Reply| self.clock.merge(reply.hlc).map(|()| reply.what).map_err(|error| error.to_string());
@@ -85,20 +85,20 @@ impl Claims {
         what.unwrap_or_else(|reason| Some(reply::What::Refused(Refused { reason })))
     }
 
-    pub(super) fn read(&self, body: Bytes) -> Result<request::What, String> {
-        read(body, &self.clock, self.protocol)
+    pub(super) fn decode_request(&self, body: Bytes) -> Result<request::What, String> {
+        decode_request(body, &self.clock, self.protocol)
     }
 
-    pub(super) fn reply(&self, what: reply::What) -> Bytes {
+    pub(super) fn encode_reply(&self, what: reply::What) -> Bytes {
         Bytes::from(Reply { hlc: self.clock.now(), what: Some(what) }.encode_to_vec())
     }
 }
 
 /// Decodes a request as a node with this protocol version.
-pub(crate) fn read(body: Bytes, clock: &Clock, protocol: u32) -> Result<request::What, String> {
+pub(crate) fn decode_request(body: Bytes, clock: &Clock, protocol: u32) -> Result<request::What, String> {
     let request = Request::decode(body).map_err(|error| format!("unreadable: {error}"))?;
     clock.merge(request.hlc).map_err(|error| error.to_string())?;
-    let is_known = |what: &request::What| protocol >= since(what);
+    let is_known = |what: &request::What| protocol >= min_version(what);
     let what = request.what.filter(is_known).ok_or("unknown request")?;
     match &what {
         request::What::Claim(claim) => {
@@ -116,7 +116,7 @@ pub(crate) fn read(body: Bytes, clock: &Clock, protocol: u32) -> Result<request:
         }
         request::What::Entrust(pb::Entrust { wills, withdrawn, .. }) => {
             check_page(withdrawn)?;
-            if wills.len() > PAGE {
+            if wills.len() > PAGE_ITEMS {
                 return Err(format!("{} wills in one page", wills.len()));
             }
             for will in wills {
@@ -141,9 +141,9 @@ pub(crate) fn read(body: Bytes, clock: &Clock, protocol: u32) -> Result<request:
     Ok(what)
 }
 
-const fn since(what: &request::What) -> u32 {
+const fn min_version(what: &request::What) -> u32 {
     match what {
-        request::What::Fetch(_) | request::What::Take(_) | request::What::Entrust(_) => versions::MOVING,
+        request::What::Fetch(_) | request::What::Take(_) | request::What::Entrust(_) => versions::SESSION_MOVES,
         _ => versions::OLDEST,
     }
 }
@@ -155,7 +155,7 @@ fn check_id(client_id: &str) -> Result<(), String> {
 }
 
 pub(super) fn check_page(owned: &[pb::Owned]) -> Result<(), String> {
-    if owned.len() > PAGE {
+    if owned.len() > PAGE_ITEMS {
         return Err(format!("{} ids in one page", owned.len()));
     }
     owned.iter().try_for_each(|owned| check_id(&owned.client_id))
@@ -177,7 +177,7 @@ pub(crate) fn from_wire(owned: Vec<pb::Owned>) -> Vec<Owned> {
     owned.into_iter().map(from_wire).collect()
 }
 
-pub(super) fn to_will(last: &LastWill) -> pb::Will {
+pub(super) fn encode_will(last: &LastWill) -> pb::Will {
     let LastWill { client_id, epoch, user, ip, will, session_expiry, due_in } = last;
     let message = &will.message;
     pb::Will {
@@ -201,11 +201,11 @@ pub(super) fn to_will(last: &LastWill) -> pb::Will {
 }
 
 /// Validates a will from a peer, because it will be published to clients.
-pub(crate) fn from_will(sent: pb::Will) -> Result<LastWill, String> {
+pub(crate) fn decode_will(sent: pb::Will) -> Result<LastWill, String> {
     let why = |what: &str| format!("a will with {what}");
     check_id(&sent.client_id)?;
     check_id(sent.user.as_deref().unwrap_or_default())?;
-    if sent.topic.len() + sent.payload.len() + sent.properties.len() > LARGEST {
+    if sent.topic.len() + sent.payload.len() + sent.properties.len() > MAX_WILL_BYTES {
         return Err(why("too many bytes"));
     }
     if !topic::valid_name(&sent.topic) || !codec::check_forwardable(&sent.properties) {
@@ -230,7 +230,7 @@ pub(crate) fn from_will(sent: pb::Will) -> Result<LastWill, String> {
     })
 }
 
-fn quiet(node: &str, why: &dyn std::fmt::Display) -> Option<reply::What> {
+fn log_no_answer(node: &str, why: &dyn std::fmt::Display) -> Option<reply::What> {
     tracing::debug!(node, %why, "no answer about a client id");
     None
 }

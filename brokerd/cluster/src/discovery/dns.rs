@@ -13,12 +13,12 @@ use tokio::time::timeout;
 
 use super::resolv_conf::ResolvConf;
 use super::resolver::{Record, resolve};
-use super::{DEADLINE, Discovery, Found, MOST, in_time};
+use super::{DEADLINE, Discovery, Found, MAX_ADDRESSES, with_timeout};
 
 /// How long to wait for the second address family after the first has answered. This leaves time to repeat a lost
 /// query.
-const OTHER_KIND: Duration = Duration::from_millis(1_500);
-const TARGET: Duration = Duration::from_millis(2_500);
+const SECOND_FAMILY_TIMEOUT: Duration = Duration::from_millis(1_500);
+const SRV_TARGET_TIMEOUT: Duration = Duration::from_millis(2_500);
 
 pub(super) struct Dns(config::Dns);
 
@@ -27,14 +27,14 @@ impl Dns {
         Self(settings)
     }
 
-    async fn ask(&self) -> Result<Vec<SocketAddr>, String> {
+    async fn query(&self) -> Result<Vec<SocketAddr>, String> {
         // Read the file each time, because it may have changed.
-        let conf = self.0.server.map_or_else(ResolvConf::of_machine, ResolvConf::of);
+        let conf = self.0.server.map_or_else(ResolvConf::from_system, ResolvConf::with_server);
         let mut last = Ok(Vec::new());
         for name in conf.candidates(&self.0.name) {
             last = match self.0.record {
-                DnsRecord::A => addresses(&conf.servers, &name, self.0.port).await,
-                DnsRecord::Srv => services(&conf.servers, &name).await,
+                DnsRecord::A => resolve_host(&conf.servers, &name, self.0.port).await,
+                DnsRecord::Srv => resolve_srv(&conf.servers, &name).await,
             };
             if last.as_ref().is_ok_and(|found| !found.is_empty()) {
                 return last;
@@ -48,15 +48,18 @@ impl Dns {
 }
 
 /// Some name servers never answer for one address family. The other family must not wait long for it.
-async fn addresses(servers: &[SocketAddr], name: &str, port: u16) -> Result<Vec<SocketAddr>, String> {
+async fn resolve_host(servers: &[SocketAddr], name: &str, port: u16) -> Result<Vec<SocketAddr>, String> {
     let (mut a, mut aaaa) = (pin!(resolve(servers, name, TYPE::A)), pin!(resolve(servers, name, TYPE::AAAA)));
     let (first, other) = tokio::select! {
         first = &mut a => (first, aaaa),
         first = &mut aaaa => (first, a),
     };
     let has_any = first.as_ref().is_ok_and(|found| !found.is_empty());
-    let second =
-        if has_any { timeout(OTHER_KIND, other).await.unwrap_or_else(|_| Ok(Vec::new())) } else { other.await };
+    let second = if has_any {
+        timeout(SECOND_FAMILY_TIMEOUT, other).await.unwrap_or_else(|_| Ok(Vec::new()))
+    } else {
+        other.await
+    };
     let found = match (first, second) {
         (Err(one), Err(other)) => return Err(one.min(other)), // always the same message, whichever came first
         (first, second) => first.into_iter().chain(second).flatten(),
@@ -65,18 +68,18 @@ async fn addresses(servers: &[SocketAddr], name: &str, port: u16) -> Result<Vec<
         Record::Address(ip) => Some(SocketAddr::new(ip, port)),
         Record::Service(..) => None,
     };
-    Ok(found.filter_map(address).take(MOST).collect())
+    Ok(found.filter_map(address).take(MAX_ADDRESSES).collect())
 }
 
 /// Ignores priority and weight, because every node is wanted. Parallel lookups keep one slow target from delaying the
 /// others.
-async fn services(servers: &[SocketAddr], name: &str) -> Result<Vec<SocketAddr>, String> {
+async fn resolve_srv(servers: &[SocketAddr], name: &str) -> Result<Vec<SocketAddr>, String> {
     let mut lookups = JoinSet::new();
     for record in resolve(servers, name, TYPE::SRV).await? {
         let Record::Service(target, port) = record else { continue };
         let servers = servers.to_vec();
         lookups.spawn(brokerd_base::boxed(async move {
-            let found = in_time(TARGET, addresses(&servers, &target, port)).await;
+            let found = with_timeout(SRV_TARGET_TIMEOUT, resolve_host(&servers, &target, port)).await;
             found.map_err(|why| format!("`{target}`: {why}"))
         }));
     }
@@ -87,7 +90,7 @@ async fn services(servers: &[SocketAddr], name: &str) -> Result<Vec<SocketAddr>,
             Err(why) => troubles.push(why),
         }
     }
-    found.truncate(MOST);
+    found.truncate(MAX_ADDRESSES);
     match troubles.into_iter().min() {
         Some(why) if found.is_empty() => Err(why),
         _ => Ok(found), // a missing target is normal, for example after a node has stopped
@@ -105,7 +108,7 @@ impl Discovery for Dns {
 
     fn look(&mut self) -> Boxed<'_, Found> {
         Box::pin(async {
-            let looked = in_time(DEADLINE, self.ask()).await;
+            let looked = with_timeout(DEADLINE, self.query()).await;
             Found::from(looked.map_err(|why| format!("`{}` does not resolve: {why}", self.0.name)))
         })
     }

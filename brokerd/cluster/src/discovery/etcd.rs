@@ -16,25 +16,25 @@ use brokerd_config as config;
 use hyper::StatusCode;
 use serde_json::{Value, json};
 
-use super::{Discovery, Found, MOST, Own, http, in_time, shown};
+use super::{Discovery, Found, LocalNode, MAX_ADDRESSES, escape_for_log, http, with_timeout};
 
 /// The deadline for one endpoint. The next one is tried after it.
-const ENDPOINT: Duration = Duration::from_secs(2);
+const ENDPOINT_TIMEOUT: Duration = Duration::from_secs(2);
 /// The deadline for reading from an endpoint that did not accept this node's key.
-const SECOND: Duration = Duration::from_secs(1);
+const FALLBACK_TIMEOUT: Duration = Duration::from_secs(1);
 
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Read {
+enum Consistency {
     /// Data that a majority of the members has agreed on.
-    OfAll,
+    Linearizable,
     /// Data of the requested member, which may be outdated.
-    OfThisMember,
+    Serializable,
 }
 
 pub(super) struct Etcd {
     settings: config::Etcd,
     /// `prefix/cluster/`
-    folder: String,
+    key_prefix: String,
     node: String,
     address: SocketAddr,
     /// The id of the lease of this node's key. Every poll renews it.
@@ -42,40 +42,40 @@ pub(super) struct Etcd {
 }
 
 impl Etcd {
-    pub(super) fn new(settings: config::Etcd, own: &Own) -> Self {
+    pub(super) fn new(settings: config::Etcd, own: &LocalNode) -> Self {
         let folder = format!("{}/{}/", settings.prefix, own.cluster);
-        Self { settings, folder, node: own.node.clone(), address: own.address, lease: None }
+        Self { settings, key_prefix: folder, node: own.node.clone(), address: own.address, lease: None }
     }
 
     /// Uses the first endpoint that handles all requests. An etcd that is full or has lost its quorum accepts no
     /// writes, but still lists the existing keys. The result then has both addresses and an error.
-    async fn ask(&mut self) -> Found {
+    async fn query(&mut self) -> Found {
         let (mut addresses, mut troubles) = (Vec::new(), Vec::new());
         for at in 0..self.settings.endpoints.len() {
-            match in_time(ENDPOINT, self.ask_at(at)).await {
+            match with_timeout(ENDPOINT_TIMEOUT, self.query_endpoint(at)).await {
                 Ok(found) => return Found::from(Ok(found)),
                 Err(why) => troubles.push(format!("{}: {why}", self.settings.endpoints[at])),
             }
             if addresses.is_empty() {
-                addresses = in_time(SECOND, self.only_read(at)).await.unwrap_or_default();
+                addresses = with_timeout(FALLBACK_TIMEOUT, self.read_stale(at)).await.unwrap_or_default();
             }
         }
         Found { addresses, trouble: Some(troubles.join("; ")) }
     }
 
-    async fn only_read(&self, at: usize) -> Result<Vec<SocketAddr>, String> {
+    async fn read_stale(&self, at: usize) -> Result<Vec<SocketAddr>, String> {
         let token = self.token(at).await?;
-        let rows = self.read(at, &token, Read::OfThisMember).await?;
+        let rows = self.read_nodes(at, &token, Consistency::Serializable).await?;
         Ok(rows.into_iter().map(|(_, address)| address).collect())
     }
 
-    async fn ask_at(&mut self, at: usize) -> Result<Vec<SocketAddr>, String> {
+    async fn query_endpoint(&mut self, at: usize) -> Result<Vec<SocketAddr>, String> {
         let token = self.token(at).await?;
-        if !self.is_kept_alive(at, &token).await? {
+        if !self.renew_lease(at, &token).await? {
             // Register before reading. Of two nodes that start at the same time, at least one then sees the other.
             self.register(at, &token).await?;
         }
-        let mut rows = self.read(at, &token, Read::OfAll).await?;
+        let mut rows = self.read_nodes(at, &token, Consistency::Linearizable).await?;
         let is_listed = rows.iter().any(|(node, address)| *node == self.node && *address == self.address);
         if !is_listed {
             self.register(at, &token).await?; // somebody removed the key or changed the address
@@ -85,16 +85,16 @@ impl Etcd {
     }
 
     async fn call(&self, at: usize, token: &Option<String>, path: &str, body: Value) -> Result<Value, String> {
-        let question = http::Question {
+        let question = http::HttpRequest {
             base: &self.settings.endpoints[at],
             ca_file: self.settings.ca_file.as_deref(),
             own: self.settings.own.as_ref(),
             path,
             authorization: token.clone(),
             body: Some(body),
-            ..http::Question::default()
+            ..http::HttpRequest::default()
         };
-        http::ask(question).await.map_err(|http::Trouble { status, why }| {
+        http::fetch_json(question).await.map_err(|http::HttpError { status, why }| {
             let wants_certificate = || status.is_none() && why.contains("client certificate");
             if status == Some(StatusCode::NOT_FOUND) {
                 // The endpoint has no gateway. etcd 3.4 disables it if a configuration file does not enable it.
@@ -121,7 +121,7 @@ impl Etcd {
             .ok_or_else(|| "its answer contains no token".to_owned())
     }
 
-    async fn is_kept_alive(&mut self, at: usize, token: &Option<String>) -> Result<bool, String> {
+    async fn renew_lease(&mut self, at: usize, token: &Option<String>) -> Result<bool, String> {
         let Some(lease) = &self.lease else { return Ok(false) };
         let answer = self.call(at, token, "/v3/lease/keepalive", json!({ "ID": lease })).await?;
         // The field is 0 or missing for an expired lease.
@@ -142,33 +142,40 @@ impl Etcd {
                 self.lease.insert(lease.to_owned()).clone()
             }
         };
-        let (key, value) = (BASE64.encode(self.folder.clone() + &self.node), BASE64.encode(self.address.to_string()));
+        let (key, value) =
+            (BASE64.encode(self.key_prefix.clone() + &self.node), BASE64.encode(self.address.to_string()));
         self.call(at, token, "/v3/kv/put", json!({ "key": key, "value": value, "lease": lease })).await?;
         Ok(())
     }
 
     /// Reads the nodes and their addresses. Ignores other values.
-    async fn read(&self, at: usize, token: &Option<String>, read: Read) -> Result<Vec<(String, SocketAddr)>, String> {
-        let mut end = self.folder.clone().into_bytes();
+    async fn read_nodes(
+        &self,
+        at: usize,
+        token: &Option<String>,
+        read: Consistency,
+    ) -> Result<Vec<(String, SocketAddr)>, String> {
+        let mut end = self.key_prefix.clone().into_bytes();
         if let Some(last) = end.last_mut() {
             *last += 1; // `/`: gives the first key after the folder
         }
-        let (key, end) = (BASE64.encode(&self.folder), BASE64.encode(&end));
-        let is_of_one = read == Read::OfThisMember;
-        let body = json!({ "key": key, "range_end": end, "limit": MOST.to_string(), "serializable": is_of_one });
+        let (key, end) = (BASE64.encode(&self.key_prefix), BASE64.encode(&end));
+        let is_of_one = read == Consistency::Serializable;
+        let body =
+            json!({ "key": key, "range_end": end, "limit": MAX_ADDRESSES.to_string(), "serializable": is_of_one });
         let answer = self.call(at, token, "/v3/kv/range", body).await?;
         let rows = answer["kvs"].as_array().into_iter().flatten();
-        Ok(rows.filter_map(|row| self.row(row)).collect())
+        Ok(rows.filter_map(|row| self.parse_row(row)).collect())
     }
 
-    fn row(&self, row: &Value) -> Option<(String, SocketAddr)> {
+    fn parse_row(&self, row: &Value) -> Option<(String, SocketAddr)> {
         let text = |field: &Value| String::from_utf8(BASE64.decode(field.as_str()?).ok()?).ok();
         let (key, value) = (text(&row["key"])?, text(&row["value"])?);
         let Ok(address) = value.parse() else {
-            tracing::debug!(key = shown(&key), "a key in etcd does not contain an address");
+            tracing::debug!(key = escape_for_log(&key), "a key in etcd does not contain an address");
             return None;
         };
-        Some((key.strip_prefix(&self.folder)?.to_owned(), address))
+        Some((key.strip_prefix(&self.key_prefix)?.to_owned(), address))
     }
 
     async fn revoke(&mut self) -> Result<(), String> {
@@ -179,7 +186,7 @@ impl Etcd {
                 let token = self.token(at).await?;
                 self.call(at, &token, "/v3/lease/revoke", json!({ "ID": lease })).await
             };
-            last = in_time(ENDPOINT, revoking).await.map(drop);
+            last = with_timeout(ENDPOINT_TIMEOUT, revoking).await.map(drop);
             if last.is_ok() {
                 break;
             }
@@ -199,7 +206,7 @@ impl Discovery for Etcd {
     }
 
     fn look(&mut self) -> Boxed<'_, Found> {
-        Box::pin(self.ask())
+        Box::pin(self.query())
     }
 
     fn withdraw(&mut self) -> Boxed<'_, ()> {

@@ -15,12 +15,12 @@ use brokerd_config as config;
 use hyper::StatusCode;
 use serde_json::Value;
 
-use super::{DEADLINE, Discovery, Found, MOST, http, in_time};
+use super::{DEADLINE, Discovery, Found, MAX_ADDRESSES, http, with_timeout};
 
 /// Slices in one page. Each has up to a hundred endpoints.
-const SLICES: usize = 50;
+const SLICES_PER_PAGE: usize = 50;
 /// How often one poll restarts the list after its continue token has expired.
-const TRIES: usize = 3;
+const MAX_ATTEMPTS: usize = 3;
 
 pub(super) struct Kubernetes(config::Kubernetes);
 
@@ -30,19 +30,19 @@ impl Kubernetes {
     }
 
     /// If a list fails midway, the result includes what was read before.
-    async fn ask(&self) -> Result<Found, String> {
+    async fn query(&self) -> Result<Found, String> {
         let settings = &self.0;
-        let (namespace, authorization) = account(settings).await?;
+        let (namespace, authorization) = credentials(settings).await?;
         // The configuration validates these parts of the path, and the API's rules for names cover the namespace.
         let path = format!(
             "/apis/discovery.k8s.io/v1/namespaces/{namespace}/endpointslices\
-             ?limit={SLICES}&labelSelector=kubernetes.io%2Fservice-name%3D{}",
+             ?limit={SLICES_PER_PAGE}&labelSelector=kubernetes.io%2Fservice-name%3D{}",
             settings.service
         );
         let mut tries = 1;
         let (slices, trouble) = loop {
             match self.list(&path, &authorization).await {
-                (_, Some(trouble)) if trouble.status == Some(StatusCode::GONE) && tries < TRIES => tries += 1,
+                (_, Some(trouble)) if trouble.status == Some(StatusCode::GONE) && tries < MAX_ATTEMPTS => tries += 1,
                 ended => break ended,
             }
         };
@@ -55,15 +55,15 @@ impl Kubernetes {
 
     /// Reads all pages of a list. Each page has a token for the next one. The API answers 410 once that token has
     /// expired. Also returns the error that ended the list early.
-    async fn list(&self, path: &str, authorization: &str) -> (Vec<Value>, Option<http::Trouble>) {
+    async fn list(&self, path: &str, authorization: &str) -> (Vec<Value>, Option<http::HttpError>) {
         let (mut slices, mut page) = (Vec::new(), path.to_owned());
         loop {
-            let answer = http::ask(http::Question {
+            let answer = http::fetch_json(http::HttpRequest {
                 base: &self.0.api,
                 ca_file: Some(&self.0.ca_file),
                 path: &page,
                 authorization: Some(authorization.to_owned()),
-                ..http::Question::default()
+                ..http::HttpRequest::default()
             });
             let mut answer = match answer.await {
                 Ok(answer) => answer,
@@ -74,8 +74,8 @@ impl Kubernetes {
             };
             slices.extend(items);
             match answer["metadata"]["continue"].as_str() {
-                Some(next) if !next.is_empty() && slices.len() < MOST => {
-                    page = format!("{path}&continue={}", escaped(next))
+                Some(next) if !next.is_empty() && slices.len() < MAX_ADDRESSES => {
+                    page = format!("{path}&continue={}", percent_encode(next))
                 }
                 _ => return (slices, None),
             }
@@ -84,7 +84,7 @@ impl Kubernetes {
 }
 
 /// The namespace, and the value of the header `Authorization`.
-async fn account(settings: &config::Kubernetes) -> Result<(String, String), String> {
+async fn credentials(settings: &config::Kubernetes) -> Result<(String, String), String> {
     let namespace = match &settings.namespace {
         Some(given) => given.clone(),
         None => http::read(&settings.namespace_file).await?,
@@ -98,23 +98,23 @@ async fn account(settings: &config::Kubernetes) -> Result<(String, String), Stri
 /// If the API does not answer in time.
 pub async fn statefulset_replicas(settings: &config::Kubernetes, name: &str) -> Result<u64, String> {
     let ask = async {
-        let (namespace, authorization) = account(settings).await?;
+        let (namespace, authorization) = credentials(settings).await?;
         let path = format!("/apis/apps/v1/namespaces/{namespace}/statefulsets/{name}/scale");
-        let answer = http::ask(http::Question {
+        let answer = http::fetch_json(http::HttpRequest {
             base: &settings.api,
             ca_file: Some(&settings.ca_file),
             path: &path,
             authorization: Some(authorization),
-            ..http::Question::default()
+            ..http::HttpRequest::default()
         });
         // The API omits a 0.
         Ok(answer.await.map_err(|trouble| trouble.why)?["spec"]["replicas"].as_u64().unwrap_or(0))
     };
-    in_time(DEADLINE, ask).await
+    with_timeout(DEADLINE, ask).await
 }
 
 /// Escapes a value for a query string (RFC 3986, 2.3).
-fn escaped(text: &str) -> String {
+fn percent_encode(text: &str) -> String {
     let escape = |byte: u8| match byte {
         b'A'..=b'Z' | b'a'..=b'z' | b'0'..=b'9' | b'-' | b'.' | b'_' | b'~' => char::from(byte).to_string(),
         other => format!("%{other:02X}"),
@@ -139,7 +139,7 @@ fn addresses(slices: &[Value], port_name: &str) -> Result<Vec<SocketAddr>, Strin
     if !has_port {
         return Err(format!("the service has no port named `{port_name}`"));
     }
-    found.truncate(MOST);
+    found.truncate(MAX_ADDRESSES);
     if found.is_empty() { Err("the service has no endpoints".to_owned()) } else { Ok(found) }
 }
 
@@ -161,7 +161,7 @@ impl Discovery for Kubernetes {
     fn look(&mut self) -> Boxed<'_, Found> {
         Box::pin(async {
             let said = |why| format!("service `{}` at {}: {why}", self.0.service, self.0.api);
-            match in_time(DEADLINE, self.ask()).await {
+            match with_timeout(DEADLINE, self.query()).await {
                 Ok(found) => Found { trouble: found.trouble.map(said), ..found },
                 Err(why) => Found::from(Err(said(why))),
             }
@@ -184,7 +184,7 @@ mod tests {
     }
 
     /// Serves these answers in order, and returns the requested paths.
-    async fn api(answers: Vec<(u16, Value)>) -> (String, tokio::task::JoinHandle<Vec<String>>) {
+    async fn mock_api(answers: Vec<(u16, Value)>) -> (String, tokio::task::JoinHandle<Vec<String>>) {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let url = format!("http://{}", listener.local_addr().unwrap());
         let asked = tokio::spawn(async move {
@@ -205,7 +205,7 @@ mod tests {
         (url, asked)
     }
 
-    fn by(api: String, token: &tempfile::NamedTempFile) -> Kubernetes {
+    fn discovery_for(api: String, token: &tempfile::NamedTempFile) -> Kubernetes {
         std::fs::write(token.path(), "token\n").unwrap();
         Kubernetes::new(config::Kubernetes {
             namespace: Some("mqtt".into()),
@@ -221,10 +221,10 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn what_was_read_of_a_list_that_broke_off_is_found() {
+    async fn partial_list_returns_its_addresses() {
         let page = (200, json!({ "items": [slice("10.0.0.1")], "metadata": { "continue": "a" } }));
-        let (api, _) = api(vec![page, (503, json!({ "message": "overloaded" }))]).await;
-        let found = by(api, &tempfile::NamedTempFile::new().unwrap()).look().await;
+        let (api, _) = mock_api(vec![page, (503, json!({ "message": "overloaded" }))]).await;
+        let found = discovery_for(api, &tempfile::NamedTempFile::new().unwrap()).look().await;
         assert_eq!(found.addresses, ["10.0.0.1:7946".parse().unwrap()]);
         assert!(found.trouble.as_deref().is_some_and(|why| why.contains("overloaded")), "{found:?}");
     }
@@ -234,8 +234,9 @@ mod tests {
         let page =
             |address: &str, next: &str| (200, json!({ "items": [slice(address)], "metadata": { "continue": next } }));
         let gone = (410, json!({ "message": "The provided continue parameter is too old" }));
-        let (api, asked) = api(vec![page("10.0.0.1", "a/b=="), gone, page("10.0.0.1", "c"), page("fd00::2", "")]).await;
-        let found = by(api, &tempfile::NamedTempFile::new().unwrap()).look().await;
+        let (api, asked) =
+            mock_api(vec![page("10.0.0.1", "a/b=="), gone, page("10.0.0.1", "c"), page("fd00::2", "")]).await;
+        let found = discovery_for(api, &tempfile::NamedTempFile::new().unwrap()).look().await;
         assert_eq!(found.trouble, None);
         assert_eq!(found.addresses, ["10.0.0.1:7946".parse().unwrap(), "[fd00::2]:7946".parse().unwrap()]);
         let ends: Vec<_> =

@@ -14,18 +14,18 @@ mod tests;
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use brokerd_base::http_client::{self as http, shown};
+use brokerd_base::http_client::{self as http, escape_for_log};
 use brokerd_base::registry::Boxed;
 use brokerd_config as config;
 
 pub use self::kubernetes::statefulset_replicas;
-pub(super) use self::search::{Outlook, Plan, Search};
+pub(super) use self::search::{Search, SearchOptions, SearchStatus};
 pub use self::seeds::Seeds;
 
 /// The deadline for one poll, in case a resolver or a server does not answer.
 pub const DEADLINE: Duration = Duration::from_secs(5);
 /// Limit for the addresses of one poll. A longer list cannot be a list of this cluster's nodes.
-pub const MOST: usize = 256;
+pub const MAX_ADDRESSES: usize = 256;
 
 /// A source of peer addresses. A poll never takes much longer than [`DEADLINE`]. Implementations cache no addresses,
 /// because nodes move.
@@ -51,7 +51,7 @@ pub trait Discovery: Send {
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Found {
-    /// Unordered, at most [`MOST`].
+    /// Unordered, at most [`MAX_ADDRESSES`].
     pub addresses: Vec<SocketAddr>,
     /// The error, whose text does not change while the cause is the same. There may be addresses as well.
     pub trouble: Option<String>,
@@ -61,7 +61,7 @@ impl From<Result<Vec<SocketAddr>, String>> for Found {
     fn from(looked: Result<Vec<SocketAddr>, String>) -> Self {
         match looked {
             Ok(mut addresses) => {
-                addresses.truncate(MOST);
+                addresses.truncate(MAX_ADDRESSES);
                 Self { addresses, trouble: None }
             }
             Err(why) => Self { addresses: Vec::new(), trouble: Some(why) },
@@ -70,7 +70,7 @@ impl From<Result<Vec<SocketAddr>, String>> for Found {
 }
 
 #[derive(Clone, Debug)]
-pub struct Own {
+pub struct LocalNode {
     pub cluster: String,
     pub node: String,
     pub address: SocketAddr,
@@ -78,7 +78,7 @@ pub struct Own {
 
 /// Creates the configured discovery method, in addition to the seeds. Opens no connection yet.
 #[must_use]
-pub fn by(settings: &config::Discovery, own: &Own) -> Option<Box<dyn Discovery>> {
+pub fn from_config(settings: &config::Discovery, own: &LocalNode) -> Option<Box<dyn Discovery>> {
     match settings {
         config::Discovery::Static => None,
         config::Discovery::Dns(dns) => Some(Box::new(dns::Dns::new(dns.clone()))),
@@ -87,7 +87,7 @@ pub fn by(settings: &config::Discovery, own: &Own) -> Option<Box<dyn Discovery>>
     }
 }
 
-async fn in_time<T>(limit: Duration, work: impl Future<Output = Result<T, String>>) -> Result<T, String> {
+async fn with_timeout<T>(limit: Duration, work: impl Future<Output = Result<T, String>>) -> Result<T, String> {
     let silent = || format!("no answer within {} s", limit.as_secs_f32());
     tokio::time::timeout(limit, work).await.unwrap_or_else(|_| Err(silent()))
 }

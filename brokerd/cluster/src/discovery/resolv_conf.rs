@@ -18,11 +18,11 @@ pub(super) struct ResolvConf {
 
 impl ResolvConf {
     /// Reads this machine's file. Without one, the machine is its own name server.
-    pub(super) fn of_machine() -> Self {
+    pub(super) fn from_system() -> Self {
         Self::parse(&std::fs::read(FILE).unwrap_or_default())
     }
 
-    pub(super) fn of(server: SocketAddr) -> Self {
+    pub(super) fn with_server(server: SocketAddr) -> Self {
         Self { servers: vec![server], search: Vec::new(), ndots: 1 }
     }
 
@@ -34,7 +34,7 @@ impl ResolvConf {
             let mut words = said.split_whitespace();
             match words.next() {
                 Some("nameserver") => {
-                    conf.servers.extend(words.next().and_then(server));
+                    conf.servers.extend(words.next().and_then(parse_server));
                 }
                 Some("search" | "domain") => {
                     conf.search = words.map(|name| name.trim_end_matches('.').to_owned()).collect();
@@ -66,7 +66,7 @@ impl ResolvConf {
 }
 
 /// Parses an address. A link-local one may name its interface (`fe80::1%eth0`).
-fn server(word: &str) -> Option<SocketAddr> {
+fn parse_server(word: &str) -> Option<SocketAddr> {
     let Some((ip, interface)) = word.split_once('%') else {
         return Some(SocketAddr::new(word.parse::<IpAddr>().ok()?, PORT));
     };
@@ -84,7 +84,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_file_says_what_it_says_to_the_c_library() {
+    fn file_is_parsed_like_libc() {
         let wanted = ResolvConf {
             servers: vec!["10.96.0.10:53".parse().unwrap(), "[fd00::10]:53".parse().unwrap()],
             search: vec!["mqtt.svc.cluster.local".into(), "cluster.local".into()],
@@ -111,7 +111,7 @@ mod tests {
     }
 
     #[test]
-    fn a_name_is_tried_as_it_is_first_where_it_has_dots_enough() {
+    fn ndots_orders_the_candidates() {
         let conf = ResolvConf { search: vec!["a".into(), "b".into()], ndots: 2, ..ResolvConf::parse(b"") };
         assert_eq!(conf.candidates("x.y"), ["x.y.a", "x.y.b", "x.y"]);
         assert_eq!(conf.candidates("x.y.z"), ["x.y.z", "x.y.z.a", "x.y.z.b"]);

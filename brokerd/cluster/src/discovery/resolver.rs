@@ -11,12 +11,12 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpStream, UdpSocket};
 use tokio::time::timeout;
 
-use super::{MOST, shown};
+use super::{MAX_ADDRESSES, escape_for_log};
 
-const TRY: Duration = Duration::from_secs(1);
-const ROUNDS: usize = 5;
+const QUERY_TIMEOUT: Duration = Duration::from_secs(1);
+const MAX_ROUNDS: usize = 5;
 /// The limit for a datagram is 512 bytes unless the query allows more (RFC 1035, 4.2.1). This leaves room to spare.
-const DATAGRAM: usize = 4096;
+const MAX_DATAGRAM: usize = 4096;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Record {
@@ -26,25 +26,25 @@ pub(super) enum Record {
 }
 
 #[derive(Debug)]
-enum Trouble {
+enum QueryError {
     /// An authoritative answer, so other servers need not be asked.
     NoSuchName,
     /// Another server may succeed.
     Failed(String),
-    Silent,
+    Timeout,
 }
 
 /// Asks the servers in turn until one answers. An empty result means that the name exists without records of this type.
 pub(super) async fn resolve(servers: &[SocketAddr], name: &str, record: TYPE) -> Result<Vec<Record>, String> {
     let mut last = "DNS does not answer".to_owned();
-    for _ in 0..ROUNDS {
+    for _ in 0..MAX_ROUNDS {
         let mut was_silent = false;
         for server in servers {
-            match ask(*server, name, record).await {
+            match query_server(*server, name, record).await {
                 Ok(records) => return Ok(records),
-                Err(Trouble::NoSuchName) => return Err("the name does not exist".to_owned()),
-                Err(Trouble::Failed(why)) => last = why,
-                Err(Trouble::Silent) => was_silent = true,
+                Err(QueryError::NoSuchName) => return Err("the name does not exist".to_owned()),
+                Err(QueryError::Failed(why)) => last = why,
+                Err(QueryError::Timeout) => was_silent = true,
             }
         }
         if !was_silent {
@@ -54,8 +54,8 @@ pub(super) async fn resolve(servers: &[SocketAddr], name: &str, record: TYPE) ->
     Err(last)
 }
 
-async fn ask(server: SocketAddr, name: &str, record: TYPE) -> Result<Vec<Record>, Trouble> {
-    let failed = |why: &str| Trouble::Failed(format!("DNS error: {}", shown(why)));
+async fn query_server(server: SocketAddr, name: &str, record: TYPE) -> Result<Vec<Record>, QueryError> {
+    let failed = |why: &str| QueryError::Failed(format!("DNS error: {}", escape_for_log(why)));
     let mut id = [0; 2];
     SystemRandom::new().fill(&mut id).map_err(|_| failed("the system provides no random numbers"))?;
     let mut query = Packet::new_query(u16::from_be_bytes(id));
@@ -63,9 +63,9 @@ async fn ask(server: SocketAddr, name: &str, record: TYPE) -> Result<Vec<Record>
     let name = Name::new(name).map_err(|_| failed("the name is not valid"))?;
     query.questions.push(Question::new(name, QTYPE::TYPE(record), QCLASS::CLASS(CLASS::IN), false));
     let question = query.build_bytes_vec().map_err(|error| failed(&error.to_string()))?;
-    let exchanged = timeout(TRY, exchange(server, &question)).await.map_err(|_| Trouble::Silent)?;
+    let exchanged = timeout(QUERY_TIMEOUT, exchange(server, &question)).await.map_err(|_| QueryError::Timeout)?;
     let answer = exchanged.map_err(|error| failed(&error.to_string()))?;
-    read(&answer).map_err(|trouble| trouble.unwrap_or_else(|| failed("the answer is malformed")))
+    parse_answer(&answer).map_err(|trouble| trouble.unwrap_or_else(|| failed("the answer is malformed")))
 }
 
 /// Uses UDP, then TCP if the answer was truncated.
@@ -74,7 +74,7 @@ async fn exchange(server: SocketAddr, question: &[u8]) -> std::io::Result<Vec<u8
     let socket = UdpSocket::bind((own, 0)).await?;
     socket.connect(server).await?;
     socket.send(question).await?;
-    let mut datagram = vec![0; DATAGRAM];
+    let mut datagram = vec![0; MAX_DATAGRAM];
     loop {
         let length = socket.recv(&mut datagram).await?;
         let answer = &datagram[..length];
@@ -82,12 +82,12 @@ async fn exchange(server: SocketAddr, question: &[u8]) -> std::io::Result<Vec<u8
         let is_its = answer.len() >= question.len() && answer[..2] == question[..2] && answer[2] & 0x80 != 0;
         if is_its && answer[12..question.len()].eq_ignore_ascii_case(&question[12..]) {
             let is_cut = answer[2] & 0x02 != 0;
-            return if is_cut { by_tcp(server, question).await } else { Ok(answer.to_vec()) };
+            return if is_cut { exchange_tcp(server, question).await } else { Ok(answer.to_vec()) };
         }
     }
 }
 
-async fn by_tcp(server: SocketAddr, question: &[u8]) -> std::io::Result<Vec<u8>> {
+async fn exchange_tcp(server: SocketAddr, question: &[u8]) -> std::io::Result<Vec<u8>> {
     let mut stream = TcpStream::connect(server).await?;
     let length = u16::try_from(question.len()).map_err(std::io::Error::other)?;
     stream.write_all(&[&length.to_be_bytes(), question].concat()).await?;
@@ -97,12 +97,12 @@ async fn by_tcp(server: SocketAddr, question: &[u8]) -> std::io::Result<Vec<u8>>
 }
 
 /// Returns `None` as the error for malformed answers.
-fn read(answer: &[u8]) -> Result<Vec<Record>, Option<Trouble>> {
+fn parse_answer(answer: &[u8]) -> Result<Vec<Record>, Option<QueryError>> {
     let answer = Packet::parse(answer).map_err(|_| None)?;
     match answer.rcode() {
         RCODE::NoError => {}
-        RCODE::NameError => return Err(Some(Trouble::NoSuchName)),
-        other => return Err(Some(Trouble::Failed(format!("DNS error: {other:?}")))),
+        RCODE::NameError => return Err(Some(QueryError::NoSuchName)),
+        other => return Err(Some(QueryError::Failed(format!("DNS error: {other:?}")))),
     }
     let record = |rdata: &RData<'_>| match rdata {
         RData::A(a) => Some(Record::Address(Ipv4Addr::from(a.address).into())),
@@ -113,7 +113,7 @@ fn read(answer: &[u8]) -> Result<Vec<Record>, Option<Trouble>> {
         }
         _ => None, // CNAME: the server has resolved it
     };
-    Ok(answer.answers.iter().filter_map(|answer| record(&answer.rdata)).take(MOST).collect())
+    Ok(answer.answers.iter().filter_map(|answer| record(&answer.rdata)).take(MAX_ADDRESSES).collect())
 }
 
 #[cfg(test)]
@@ -174,7 +174,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn what_does_not_fit_into_a_datagram_comes_by_tcp() {
+    async fn truncated_answer_falls_back_to_tcp() {
         // Another process may use the same port for TCP.
         let (address, listener) = loop {
             let address = server(vec![Some((RCODE::NoError, true))]).await;

@@ -14,11 +14,11 @@ use tokio_util::sync::CancellationToken;
 use super::{Discovery, Found};
 
 /// The maximum time between two polls while this node is alone.
-const ALONE: Duration = Duration::from_secs(1);
-const FAREWELL: Duration = Duration::from_secs(3);
+const ALONE_INTERVAL: Duration = Duration::from_secs(1);
+const WITHDRAW_TIMEOUT: Duration = Duration::from_secs(3);
 
-pub(crate) struct Plan {
-    pub(crate) ways: Vec<Box<dyn Discovery>>,
+pub(crate) struct SearchOptions {
+    pub(crate) sources: Vec<Box<dyn Discovery>>,
     /// This node's own address, which is not contacted.
     pub(crate) own: SocketAddr,
     pub(crate) contact: Arc<dyn Fn(SocketAddr) + Send + Sync>,
@@ -29,73 +29,73 @@ pub(crate) struct Plan {
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-enum Sight {
-    Unasked,
-    Nobody,
-    Itself,
-    Others(Vec<SocketAddr>),
-    Trouble(String),
+enum PollResult {
+    Pending,
+    Empty,
+    OnlySelf,
+    Peers(Vec<SocketAddr>),
+    Failed(String),
 }
 
-type Sights = Vec<(&'static str, Sight)>;
+type PollResults = Vec<(&'static str, PollResult)>;
 
 /// Explains to operators why a node is alone.
 #[derive(Clone, Debug)]
-pub(crate) struct Outlook(watch::Receiver<Sights>);
+pub(crate) struct SearchStatus(watch::Receiver<PollResults>);
 
 /// One task for each source. The tasks end when this is dropped.
 pub(crate) struct Search {
-    outlook: Outlook,
+    status: SearchStatus,
     leaving: CancellationToken,
     _tasks: JoinSet<()>,
 }
 
 impl Search {
-    pub(crate) fn start(plan: Plan) -> Self {
-        let names = plan.ways.iter().map(|way| (way.name(), Sight::Unasked)).collect();
+    pub(crate) fn start(plan: SearchOptions) -> Self {
+        let names = plan.sources.iter().map(|way| (way.name(), PollResult::Pending)).collect();
         let (sights, outlook) = watch::channel(names);
         let (sights, leaving, mut tasks) = (Arc::new(sights), CancellationToken::new(), JoinSet::new());
-        for (at, way) in plan.ways.into_iter().enumerate() {
-            let one = One {
-                alone: ALONE.min(plan.interval * 4).min(way.period()),
-                way,
+        for (at, way) in plan.sources.into_iter().enumerate() {
+            let one = Poller {
+                alone_interval: ALONE_INTERVAL.min(plan.interval * 4).min(way.period()),
+                source: way,
                 own: plan.own,
                 contact: plan.contact.clone(),
                 is_joined: plan.is_joined.clone(),
                 counters: plan.metrics.block(), // one each, because a block has one writer
-                sights: (at, sights.clone()),
+                results: (at, sights.clone()),
                 leaving: leaving.clone(),
                 failures: 0,
-                said: None,
+                last_error: None,
             };
             tasks.spawn(brokerd_base::boxed(one.run()));
         }
-        Self { outlook: Outlook(outlook), leaving, _tasks: tasks }
+        Self { status: SearchStatus(outlook), leaving, _tasks: tasks }
     }
 
-    pub(crate) fn outlook(&self) -> Outlook {
-        self.outlook.clone()
+    pub(crate) fn status(&self) -> SearchStatus {
+        self.status.clone()
     }
 
     pub(crate) async fn withdraw(&self) {
         self.leaving.cancel();
-        let mut sights = self.outlook.0.clone();
+        let mut sights = self.status.0.clone();
         // The channel closes when the last task has ended.
-        let _ = timeout(FAREWELL, sights.wait_for(|_| false)).await;
+        let _ = timeout(WITHDRAW_TIMEOUT, sights.wait_for(|_| false)).await;
     }
 }
 
-impl Outlook {
+impl SearchStatus {
     /// For a node that cannot search.
     #[cfg(test)]
     pub(crate) fn unknown() -> Self {
-        Self(watch::channel(vec![("seeds", Sight::Unasked)]).1)
+        Self(watch::channel(vec![("seeds", PollResult::Pending)]).1)
     }
 
-    pub(crate) fn others(&self) -> Vec<SocketAddr> {
+    pub(crate) fn peer_addresses(&self) -> Vec<SocketAddr> {
         let sights = self.0.borrow();
         let others =
-            sights.iter().filter_map(|(_, sight)| if let Sight::Others(them) = sight { Some(them) } else { None });
+            sights.iter().filter_map(|(_, sight)| if let PollResult::Peers(them) = sight { Some(them) } else { None });
         others.flatten().copied().collect()
     }
 
@@ -105,10 +105,10 @@ impl Outlook {
         let troubles: Vec<String> = sights
             .iter()
             .filter_map(
-                |(way, sight)| if let Sight::Trouble(why) = sight { Some(format!("{way}: {why}")) } else { None },
+                |(way, sight)| if let PollResult::Failed(why) = sight { Some(format!("{way}: {why}")) } else { None },
             )
             .collect();
-        let is_expected = sights.iter().all(|(_, sight)| matches!(sight, Sight::Itself | Sight::Nobody));
+        let is_expected = sights.iter().all(|(_, sight)| matches!(sight, PollResult::OnlySelf | PollResult::Empty));
         if is_expected {
             return None;
         }
@@ -117,21 +117,21 @@ impl Outlook {
     }
 }
 
-struct One {
-    way: Box<dyn Discovery>,
+struct Poller {
+    source: Box<dyn Discovery>,
     own: SocketAddr,
     contact: Arc<dyn Fn(SocketAddr) + Send + Sync>,
     is_joined: watch::Receiver<bool>,
-    alone: Duration,
+    alone_interval: Duration,
     counters: Arc<Counters>,
-    sights: (usize, Arc<watch::Sender<Sights>>),
+    results: (usize, Arc<watch::Sender<PollResults>>),
     leaving: CancellationToken,
     /// Consecutive polls that failed and found nothing.
     failures: u32,
-    said: Option<String>,
+    last_error: Option<String>,
 }
 
-impl One {
+impl Poller {
     async fn run(mut self) {
         let leaving = self.leaving.clone();
         tokio::select! {
@@ -140,19 +140,19 @@ impl One {
             () = leaving.cancelled() => {}
         }
         if leaving.is_cancelled() {
-            self.way.withdraw().await;
+            self.source.withdraw().await;
         }
     }
 
     async fn search(&mut self) {
         loop {
-            let found = self.way.look().await;
-            self.note(&found);
+            let found = self.source.look().await;
+            self.record(&found);
             for address in found.addresses.into_iter().filter(|address| *address != self.own) {
                 (self.contact)(address);
             }
             let is_joined = *self.is_joined.borrow_and_update();
-            let pause = self.pause(is_joined);
+            let pause = self.next_delay(is_joined);
             let has_lost_all = async {
                 if !is_joined {
                     return std::future::pending().await;
@@ -162,7 +162,7 @@ impl One {
             let goes_on = tokio::select! {
                 biased;
                 () = sleep(pause) => true,
-                () = self.way.prompted() => true,
+                () = self.source.prompted() => true,
                 goes_on = has_lost_all => goes_on,
             };
             if !goes_on {
@@ -173,37 +173,37 @@ impl One {
 
     /// The pause is short while the node is alone, and one period once there are others. After failures it doubles, up
     /// to the period.
-    fn pause(&self, is_joined: bool) -> Duration {
+    fn next_delay(&self, is_joined: bool) -> Duration {
         match self.failures {
-            0 if is_joined => self.way.period(),
-            0 => self.alone,
-            failures => self.alone.saturating_mul(1 << (failures - 1).min(16)).min(self.way.period()),
+            0 if is_joined => self.source.period(),
+            0 => self.alone_interval,
+            failures => self.alone_interval.saturating_mul(1 << (failures - 1).min(16)).min(self.source.period()),
         }
     }
 
-    fn note(&mut self, found: &Found) {
-        let (way, has_found) = (self.way.name(), !found.addresses.is_empty());
+    fn record(&mut self, found: &Found) {
+        let (way, has_found) = (self.source.name(), !found.addresses.is_empty());
         self.counters.add(Metric::DiscoveryLooks, 1);
         if found.trouble.is_some() {
             self.counters.add(Metric::DiscoveryFailures, 1);
         }
         self.failures = if found.trouble.is_some() && !has_found { self.failures.saturating_add(1) } else { 0 };
-        if found.trouble != self.said {
+        if found.trouble != self.last_error {
             match &found.trouble {
                 Some(why) if has_found => tracing::warn!(way, why, "some lookups of peers failed"),
                 Some(why) => tracing::warn!(way, why, "cannot look up peers: retrying"),
                 None => tracing::info!(way, "looking up peers works again"),
             }
-            self.said.clone_from(&found.trouble);
+            self.last_error.clone_from(&found.trouble);
         }
         let others: Vec<SocketAddr> = found.addresses.iter().copied().filter(|address| *address != self.own).collect();
         let sight = match &found.trouble {
-            _ if !others.is_empty() => Sight::Others(others),
-            Some(why) => Sight::Trouble(why.clone()),
-            None if has_found => Sight::Itself,
-            None => Sight::Nobody,
+            _ if !others.is_empty() => PollResult::Peers(others),
+            Some(why) => PollResult::Failed(why.clone()),
+            None if has_found => PollResult::OnlySelf,
+            None => PollResult::Empty,
         };
-        let (at, sights) = &self.sights;
+        let (at, sights) = &self.results;
         sights.send_if_modified(|sights| {
             let Some(known) = sights.get_mut(*at).map(|(_, known)| known) else { return false };
             let is_new = *known != sight;

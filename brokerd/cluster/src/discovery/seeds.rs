@@ -8,7 +8,7 @@ use brokerd_base::registry::Boxed;
 use platform::watch;
 use tokio::task::JoinSet;
 
-use super::{DEADLINE, Discovery, Found, MOST, in_time};
+use super::{DEADLINE, Discovery, Found, MAX_ADDRESSES, with_timeout};
 
 /// Regular polls reunite the parts of a cluster that have forgotten each other.
 const PERIOD: Duration = Duration::from_secs(60);
@@ -39,14 +39,14 @@ impl Seeds {
                 Err(why) => troubles.push(why),
             }
         }
-        addresses.truncate(MOST);
+        addresses.truncate(MAX_ADDRESSES);
         Found { addresses, trouble: (!troubles.is_empty()).then(|| troubles.join("; ")) }
     }
 }
 
 async fn resolve(seed: &str) -> Result<Vec<SocketAddr>, String> {
     let lookup = async { tokio::net::lookup_host(seed).await.map_err(|error| error.to_string()) };
-    match in_time(DEADLINE, lookup).await {
+    match with_timeout(DEADLINE, lookup).await {
         Ok(addresses) => Ok(addresses.collect()),
         Err(why) => Err(format!("`{seed}` does not resolve: {why}")),
     }

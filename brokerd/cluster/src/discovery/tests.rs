@@ -12,19 +12,19 @@ use platform::watch;
 use tokio::sync::mpsc;
 use tokio::time::Instant;
 
-use super::search::Plan;
+use super::search::SearchOptions;
 use super::*;
 
 const PERIOD: Duration = Duration::from_secs(10);
 
-fn own() -> SocketAddr {
-    at(1)
+fn own_address() -> SocketAddr {
+    address(1)
 }
-fn at(port: u16) -> SocketAddr {
+fn address(port: u16) -> SocketAddr {
     SocketAddr::from(([127, 0, 0, 1], port))
 }
 fn found(ports: &[u16]) -> Found {
-    Found::from(Ok(ports.iter().map(|port| at(*port)).collect()))
+    Found::from(Ok(ports.iter().map(|port| address(*port)).collect()))
 }
 fn failed(why: &str) -> Found {
     Found::from(Err(why.to_owned()))
@@ -33,7 +33,7 @@ fn failed(why: &str) -> Found {
 /// Returns the given results in order, and repeats the last one.
 struct Scripted {
     script: Arc<Mutex<VecDeque<Found>>>,
-    looked_tx: mpsc::Sender<Instant>,
+    polled_tx: mpsc::Sender<Instant>,
     withdrawn: Arc<Mutex<bool>>,
 }
 
@@ -45,7 +45,7 @@ impl Discovery for Scripted {
         PERIOD
     }
     fn look(&mut self) -> Boxed<'_, Found> {
-        let _ = self.looked_tx.try_send(Instant::now());
+        let _ = self.polled_tx.try_send(Instant::now());
         let mut script = self.script.lock();
         let next = if script.len() > 1 { script.pop_front() } else { script.front().cloned() };
         Box::pin(std::future::ready(next.unwrap()))
@@ -56,42 +56,42 @@ impl Discovery for Scripted {
     }
 }
 
-struct Bench {
+struct Fixture {
     search: Search,
     joined_tx: watch::Sender<bool>,
-    looked: mpsc::Receiver<Instant>,
+    polled: mpsc::Receiver<Instant>,
     contacted: Arc<Mutex<Vec<SocketAddr>>>,
     metrics: Metrics,
     withdrawn: Arc<Mutex<bool>>,
 }
 
-fn start(script: &[Found]) -> Bench {
+fn start(script: &[Found]) -> Fixture {
     let (looked_tx, looked) = mpsc::channel(64);
     let (joined_tx, is_joined) = watch::channel(false);
     let (withdrawn, contacted, metrics) = (Arc::default(), Arc::new(Mutex::default()), Metrics::default());
     let way = Scripted {
         script: Arc::new(Mutex::new(script.iter().cloned().collect())),
-        looked_tx,
+        polled_tx: looked_tx,
         withdrawn: Arc::clone(&withdrawn),
     };
     let seen: Arc<Mutex<Vec<SocketAddr>>> = contacted.clone();
-    let search = Search::start(Plan {
-        ways: vec![Box::new(way)],
-        own: own(),
+    let search = Search::start(SearchOptions {
+        sources: vec![Box::new(way)],
+        own: own_address(),
         contact: Arc::new(move |address| seen.lock().push(address)),
         is_joined,
         interval: Duration::from_millis(250),
         metrics: metrics.clone(),
     });
-    Bench { search, joined_tx, looked, contacted, metrics, withdrawn }
+    Fixture { search, joined_tx, polled: looked, contacted, metrics, withdrawn }
 }
 
-impl Bench {
-    async fn gaps<const N: usize>(&mut self) -> [u64; N] {
-        let mut last = self.looked.recv().await.unwrap();
+impl Fixture {
+    async fn intervals<const N: usize>(&mut self) -> [u64; N] {
+        let mut last = self.polled.recv().await.unwrap();
         let mut gaps = [0; N];
         for gap in &mut gaps {
-            let next = self.looked.recv().await.unwrap();
+            let next = self.polled.recv().await.unwrap();
             (*gap, last) = (next.duration_since(last).as_secs(), next);
         }
         gaps
@@ -105,9 +105,9 @@ impl Bench {
 #[tokio::test(start_paused = true)]
 async fn failed_discovery_backs_off() {
     let mut bench = start(&[failed("no such name")]);
-    assert_eq!(bench.gaps().await, [1, 2, 4, 8, 10, 10]);
+    assert_eq!(bench.intervals().await, [1, 2, 4, 8, 10, 10]);
     assert_eq!(bench.counter("cluster.discovery.failures"), bench.counter("cluster.discovery.looks"));
-    let alarm = bench.search.outlook().alarm().unwrap();
+    let alarm = bench.search.status().alarm().unwrap();
     assert_eq!(alarm, "no seed answers (scripted: no such name): this node is alone and keeps trying to join");
     assert!(bench.contacted.lock().is_empty());
 }
@@ -115,58 +115,58 @@ async fn failed_discovery_backs_off() {
 #[tokio::test(start_paused = true)]
 async fn lone_node_searches_every_second() {
     let mut bench = start(&[found(&[2])]);
-    assert_eq!(bench.gaps().await, [1, 1, 1]);
+    assert_eq!(bench.intervals().await, [1, 1, 1]);
     bench.joined_tx.send_replace(true);
-    assert_eq!(bench.gaps().await, [10, 10]);
+    assert_eq!(bench.intervals().await, [10, 10]);
     bench.joined_tx.send_replace(false);
     let before = Instant::now();
-    assert_eq!(bench.looked.recv().await.unwrap(), before);
+    assert_eq!(bench.polled.recv().await.unwrap(), before);
 }
 
 #[tokio::test(start_paused = true)]
 async fn failed_search_is_repeated_despite_peers() {
     let mut bench = start(&[failed("x"), failed("x"), found(&[3]), failed("y"), found(&[4])]);
     bench.joined_tx.send_replace(true);
-    assert_eq!(bench.gaps().await, [1, 2, 10, 1, 10]);
+    assert_eq!(bench.intervals().await, [1, 2, 10, 1, 10]);
     assert_eq!(bench.counter("cluster.discovery.failures"), 3);
-    assert_eq!(bench.contacted.lock()[..2], [at(3), at(4)]);
-    assert!(bench.search.outlook().alarm().is_some_and(|why| !why.contains("scripted")), "no trouble any more");
+    assert_eq!(bench.contacted.lock()[..2], [address(3), address(4)]);
+    assert!(bench.search.status().alarm().is_some_and(|why| !why.contains("scripted")), "no trouble any more");
 }
 
 #[tokio::test(start_paused = true)]
 async fn node_that_finds_itself_raises_no_alarm() {
     let mut bench = start(&[found(&[1])]);
-    assert!(bench.search.outlook().alarm().is_some(), "nothing is known before the first look");
-    assert_eq!(bench.gaps().await, [1, 1]);
-    assert_eq!(bench.search.outlook().alarm(), None);
+    assert!(bench.search.status().alarm().is_some(), "nothing is known before the first look");
+    assert_eq!(bench.intervals().await, [1, 1]);
+    assert_eq!(bench.search.status().alarm(), None);
     assert!(bench.contacted.lock().is_empty());
 }
 
 #[tokio::test(start_paused = true)]
 async fn changed_addresses_are_contacted() {
     let mut bench = start(&[found(&[1, 2]), found(&[3, 1])]);
-    assert_eq!(bench.gaps().await, [1, 1]);
-    assert_eq!(bench.contacted.lock()[..2], [at(2), at(3)]);
+    assert_eq!(bench.intervals().await, [1, 1]);
+    assert_eq!(bench.contacted.lock()[..2], [address(2), address(3)]);
 }
 
 #[tokio::test(start_paused = true)]
 async fn only_leaving_withdraws_the_address() {
     let mut bench = start(&[found(&[2])]);
-    bench.looked.recv().await.unwrap();
+    bench.polled.recv().await.unwrap();
     bench.search.withdraw().await;
     assert!(*bench.withdrawn.lock());
-    while bench.looked.try_recv().is_ok() {}
-    assert!(bench.looked.recv().await.is_none(), "the way is gone");
+    while bench.polled.try_recv().is_ok() {}
+    assert!(bench.polled.recv().await.is_none(), "the way is gone");
 
     let mut bench = start(&[found(&[2])]);
-    bench.looked.recv().await.unwrap();
+    bench.polled.recv().await.unwrap();
     drop(bench.search);
-    while bench.looked.recv().await.is_some() {}
+    while bench.polled.recv().await.is_some() {}
     assert!(!*bench.withdrawn.lock());
 }
 
 #[test]
 fn foreign_text_is_sanitized() {
-    assert_eq!(shown("a\u{1b}[31m\n"), "a\\u{1b}[31m\\n");
-    assert_eq!(shown(&"x".repeat(5_000)).len(), 200);
+    assert_eq!(escape_for_log("a\u{1b}[31m\n"), "a\\u{1b}[31m\\n");
+    assert_eq!(escape_for_log(&"x".repeat(5_000)).len(), 200);
 }

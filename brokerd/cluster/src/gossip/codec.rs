@@ -41,11 +41,11 @@ impl Codec {
         let encoded = vec![0; u16::MAX as usize].into_boxed_slice();
         feeder.writable().await?;
         let mut codec = Self { chitchat, feeder, chitchat_addr, feeder_addr, encoded, expected_until: None };
-        codec.discard_what_came_before_connect();
+        codec.discard_early_datagrams();
         Ok(codec)
     }
 
-    fn discard_what_came_before_connect(&mut self) {
+    fn discard_early_datagrams(&mut self) {
         let socket = socket2::SockRef::from(&self.feeder);
         let mut byte = [std::mem::MaybeUninit::uninit(); 1];
         while socket.recv(&mut byte).is_ok() {}
@@ -102,7 +102,7 @@ impl Codec {
 /// The next message from `feeder`. `None` if chitchat's decoder has panicked.
 async fn from_feeder(chitchat: &mut UdpSocket, feeder: SocketAddr) -> Option<anyhow::Result<ChitchatEnvelope>> {
     loop {
-        match caught(chitchat.recv()).await? {
+        match catch_panic(chitchat.recv()).await? {
             Ok(RecvOutcome { from_addr, envelope, .. }) if from_addr == feeder => return Some(Ok(envelope)),
             Ok(_) => {} // another local process has found the port
             Err(error) => return Some(Err(error)),
@@ -111,7 +111,7 @@ async fn from_feeder(chitchat: &mut UdpSocket, feeder: SocketAddr) -> Option<any
 }
 
 /// Returns `None` instead of panicking, because any local process can send bytes to the decoder.
-async fn caught<T>(future: impl Future<Output = T>) -> Option<T> {
+async fn catch_panic<T>(future: impl Future<Output = T>) -> Option<T> {
     let mut future = pin!(future);
     std::future::poll_fn(move |context| {
         let polled = std::panic::catch_unwind(AssertUnwindSafe(|| future.as_mut().poll(context)));
@@ -166,7 +166,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn bytes_go_in_and_the_same_bytes_come_out() {
+    async fn codec_round_trips() {
         let syn = plaintext_syn().await;
         let mut codec = Codec::open().await.unwrap();
         assert!(codec.feed(&syn));
@@ -175,7 +175,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn what_others_send_to_the_codec_is_never_taken_for_a_message() {
+    async fn foreign_datagrams_are_ignored() {
         let syn = plaintext_syn().await;
         let mut codec = Codec::open().await.unwrap();
         let stranger = tokio::net::UdpSocket::bind("127.0.0.1:0").await.unwrap();
@@ -197,7 +197,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_cancelled_decode_is_taken_up_again() {
+    async fn decoding_is_cancel_safe() {
         let syn = plaintext_syn().await;
         let mut codec = Codec::open().await.unwrap();
         assert!(codec.feed(&syn));

@@ -12,16 +12,16 @@ use tokio::io::unix::AsyncFd;
 use tokio::time::{Instant, sleep, sleep_until};
 
 /// How many milliseconds a gossip datagram waits for space in the socket buffer.
-const ROOM: usize = 20;
+const SEND_WAIT_MS: usize = 20;
 
 pub(crate) struct Datagrams {
     udp: UdpSocket,
-    gather: Mutex<Duration>,
+    batch_delay: Mutex<Duration>,
 }
 
 impl Datagrams {
     pub(super) fn new(udp: tokio::net::UdpSocket) -> io::Result<Arc<Self>> {
-        Ok(Arc::new(Self { udp: udp.into_std()?, gather: Mutex::default() }))
+        Ok(Arc::new(Self { udp: udp.into_std()?, batch_delay: Mutex::default() }))
     }
 
     pub(super) fn local_addr(&self) -> io::Result<SocketAddr> {
@@ -29,8 +29,8 @@ impl Datagrams {
     }
 
     /// After a datagram has arrived, the next ones are read together after this time.
-    pub(crate) fn gather_for(&self, time: Duration) {
-        *self.gather.lock() = time;
+    pub(crate) fn set_batch_delay(&self, time: Duration) {
+        *self.batch_delay.lock() = time;
     }
 
     pub(super) fn try_send(&self, bytes: &[u8], to: SocketAddr) -> io::Result<usize> {
@@ -38,7 +38,7 @@ impl Datagrams {
     }
 
     pub(super) async fn send(&self, bytes: &[u8], to: SocketAddr) -> io::Result<usize> {
-        for _ in 0..ROOM {
+        for _ in 0..SEND_WAIT_MS {
             match self.try_send(bytes, to) {
                 Err(error) if error.kind() == ErrorKind::WouldBlock => sleep(Duration::from_millis(1)).await,
                 sent => return sent,
@@ -60,20 +60,20 @@ pub(super) struct Inbox {
     watched: Option<AsyncFd<Arc<Datagrams>>>,
     /// Whether a datagram has arrived since the last wait.
     has_read: bool,
-    gathers_until: Option<Instant>,
+    batch_until: Option<Instant>,
 }
 
 impl Inbox {
     pub(super) const fn new(socket: Arc<Datagrams>) -> Self {
-        Self { socket, watched: None, has_read: false, gathers_until: None }
+        Self { socket, watched: None, has_read: false, batch_until: None }
     }
 
     /// Cancel-safe.
     pub(super) async fn recv(&mut self, into: &mut [u8]) -> io::Result<(usize, SocketAddr)> {
         loop {
-            if let Some(until) = self.gathers_until {
+            if let Some(until) = self.batch_until {
                 sleep_until(until).await;
-                self.gathers_until = None;
+                self.batch_until = None;
             }
             tokio::task::coop::consume_budget().await; // a flood must not keep other tasks from running
             let received = match &self.watched {
@@ -95,9 +95,9 @@ impl Inbox {
 
     #[expect(deprecated, reason = "the successor is unsafe; the `Arc` keeps the descriptor open, as both require")]
     fn prepare_wait(&mut self) -> io::Result<()> {
-        let gather = *self.socket.gather.lock();
+        let gather = *self.socket.batch_delay.lock();
         if std::mem::take(&mut self.has_read) && !gather.is_zero() {
-            (self.watched, self.gathers_until) = (None, Some(Instant::now() + gather));
+            (self.watched, self.batch_until) = (None, Some(Instant::now() + gather));
         } else if self.watched.is_none() {
             self.watched = Some(AsyncFd::with_interest(self.socket.clone(), Interest::READABLE)?);
         }
@@ -111,11 +111,11 @@ mod tests {
     use super::*;
 
     #[tokio::test(start_paused = true)]
-    async fn datagrams_gather_only_after_one_has_come() {
+    async fn batching_starts_after_first_datagram() {
         let socket = Datagrams::new(tokio::net::UdpSocket::bind("127.0.0.1:0").await.unwrap()).unwrap();
         let (own, gather, start) = (socket.local_addr().unwrap(), Duration::from_secs(60), Instant::now());
         let (mut inbox, mut byte) = (Inbox::new(socket.clone()), [0]);
-        socket.gather_for(gather);
+        socket.set_batch_delay(gather);
         let send = async |bytes: &[u8]| {
             tokio::task::yield_now().await; // the inbox finds nothing first
             bytes.chunks(1).for_each(|byte| assert_eq!(socket.try_send(byte, own).unwrap(), 1));

@@ -14,10 +14,10 @@ use super::member::{self, KEY_ROUTES, Members, RouteHead};
 use super::probes::Probes;
 
 /// The interval is long, because the links report route changes sooner than gossip.
-const HEAD_GAP: Duration = Duration::from_secs(1);
+const HEAD_INTERVAL: Duration = Duration::from_secs(1);
 /// Each new head goes to every node, so larger clusters publish heads much less often.
-const FEW: u32 = 8;
-const PUSH_GAP: Duration = Duration::from_millis(50);
+const SMALL_CLUSTER: u32 = 8;
+const PUSH_INTERVAL: Duration = Duration::from_millis(50);
 
 pub(super) struct Driver {
     pub(super) chitchat: Arc<ChitchatHandle>,
@@ -32,7 +32,7 @@ pub(super) struct Driver {
     pub(super) keys: Arc<AtomicU64>,
     pub(super) greetings: Greetings,
     /// The checksum of the last view.
-    pub(super) seen: Option<u64>,
+    pub(super) last_checksum: Option<u64>,
 }
 
 impl Driver {
@@ -41,10 +41,10 @@ impl Driver {
         // chitchat reports neither deaths nor forgotten nodes, so check for them every round.
         let mut round = interval(self.interval);
         round.set_missed_tick_behavior(MissedTickBehavior::Delay);
-        let (mut head, mut push) = (Paced::new(HEAD_GAP), Paced::new(PUSH_GAP));
-        let mut greeting = Paced::new(greeting::PAUSE);
+        let (mut head, mut push) = (Throttle::new(HEAD_INTERVAL), Throttle::new(PUSH_INTERVAL));
+        let mut greeting = Throttle::new(greeting::INTERVAL);
         loop {
-            if self.greetings.are_left() {
+            if self.greetings.has_pending() {
                 greeting.request();
             }
             tokio::select! {
@@ -57,7 +57,7 @@ impl Driver {
                 },
                 () = head.due() => {
                     let members = u32::try_from(self.members.borrow().len()).unwrap_or(u32::MAX);
-                    head.gap = HEAD_GAP.saturating_mul((members / FEW).saturating_pow(2).max(1));
+                    head.gap = HEAD_INTERVAL.saturating_mul((members / SMALL_CLUSTER).saturating_pow(2).max(1));
                     head.done();
                     self.publish_head().await;
                 }
@@ -75,10 +75,10 @@ impl Driver {
     }
 
     pub(super) async fn refresh(&mut self) {
-        let seen = &mut self.seen;
+        let seen = &mut self.last_checksum;
         let look = |chitchat: &mut chitchat::Chitchat| {
             let checksum = member::checksum(chitchat);
-            (seen.replace(checksum) != Some(checksum)).then(|| (member::view(chitchat), member::keys(chitchat)))
+            (seen.replace(checksum) != Some(checksum)).then(|| (member::view(chitchat), member::key_count(chitchat)))
         };
         let Some(((members, unusable), keys)) = self.chitchat.with_chitchat(look).await else { return };
         self.keys.store(keys, Ordering::Relaxed);
@@ -88,8 +88,11 @@ impl Driver {
             }
             self.unusable.send_replace(unusable);
         }
-        self.greetings.see(&members);
-        self.probes.thinning.lock().see(members.values().filter(|member| member.alive).map(|member| member.address));
+        self.greetings.update(&members);
+        self.probes
+            .suppressor
+            .lock()
+            .set_alive(members.values().filter(|member| member.alive).map(|member| member.address));
         self.members.send_if_modified(|known| {
             let is_changed = **known != members;
             if is_changed {
@@ -113,7 +116,7 @@ impl Driver {
     }
 
     fn push_to_all(&self) {
-        self.probes.thinning.lock().push(Instant::now());
+        self.probes.suppressor.lock().record_push(Instant::now());
         let own = self.chitchat.chitchat_id();
         let members = self.members.borrow().clone();
         for member in members.values().filter(|member| member.alive && *member.name != *own.node_id) {
@@ -124,13 +127,13 @@ impl Driver {
 }
 
 /// Runs a requested action soon, but at most once per `gap`.
-struct Paced {
+struct Throttle {
     gap: Duration,
     not_before: Instant,
     is_requested: bool,
 }
 
-impl Paced {
+impl Throttle {
     fn new(gap: Duration) -> Self {
         let (not_before, is_requested) = (Instant::now(), false);
         Self { gap, not_before, is_requested }

@@ -7,21 +7,21 @@ use std::time::Duration;
 
 use super::member::GossipMember;
 
-pub(super) const PAUSE: Duration = Duration::from_millis(50);
+pub(super) const INTERVAL: Duration = Duration::from_millis(50);
 /// A new node that has not answered after this many exchanges is left to the regular rounds.
-const LIMIT: u32 = 20;
+const MAX_GREETINGS: u32 = 20;
 
 /// The exchanges left for each node that is not alive yet, by name and generation. Nodes that died have none left.
 #[derive(Debug, Default)]
 pub(super) struct Greetings(BTreeMap<String, (u64, u32)>);
 
 impl Greetings {
-    pub(super) fn see(&mut self, members: &BTreeMap<String, GossipMember>) {
+    pub(super) fn update(&mut self, members: &BTreeMap<String, GossipMember>) {
         self.0.retain(|name, _| members.contains_key(name));
         for member in members.values() {
-            let known = self.0.entry(member.name.clone()).or_insert((member.generation, LIMIT));
+            let known = self.0.entry(member.name.clone()).or_insert((member.generation, MAX_GREETINGS));
             if known.0 != member.generation {
-                *known = (member.generation, LIMIT);
+                *known = (member.generation, MAX_GREETINGS);
             }
             if member.alive {
                 known.1 = 0;
@@ -29,7 +29,7 @@ impl Greetings {
         }
     }
 
-    pub(super) fn are_left(&self) -> bool {
+    pub(super) fn has_pending(&self) -> bool {
         self.0.values().any(|(_, left)| *left > 0)
     }
 
@@ -49,7 +49,7 @@ mod tests {
     use super::super::member::{PublishedState, RouteHead};
     use super::*;
 
-    fn seen(members: &[(&str, u64, bool)]) -> BTreeMap<String, GossipMember> {
+    fn member_map(members: &[(&str, u64, bool)]) -> BTreeMap<String, GossipMember> {
         let member = |(name, generation, alive): &(&str, u64, bool)| GossipMember {
             name: (*name).to_owned(),
             generation: *generation,
@@ -66,19 +66,19 @@ mod tests {
 
     /// How many nodes the next rounds contact.
     fn rounds(greetings: &mut Greetings, members: &BTreeMap<String, GossipMember>) -> Vec<usize> {
-        greetings.see(members);
-        std::iter::from_fn(|| greetings.are_left().then(|| greetings.next(members).len())).collect()
+        greetings.update(members);
+        std::iter::from_fn(|| greetings.has_pending().then(|| greetings.next(members).len())).collect()
     }
 
     #[test]
     fn new_nodes_are_greeted_until_alive() {
         let mut greetings = Greetings::default();
-        let both = seen(&[("a", 1, true), ("b", 1, false)]);
-        greetings.see(&both);
+        let both = member_map(&[("a", 1, true), ("b", 1, false)]);
+        greetings.update(&both);
         assert_eq!(greetings.next(&both).len(), 1, "only b is new");
-        assert!(rounds(&mut greetings, &seen(&[("a", 1, true), ("b", 1, true)])).is_empty());
+        assert!(rounds(&mut greetings, &member_map(&[("a", 1, true), ("b", 1, true)])).is_empty());
         assert!(rounds(&mut greetings, &both).is_empty(), "it died, so the usual rounds look for it");
-        let restarted = seen(&[("a", 1, true), ("b", 2, false)]);
-        assert_eq!(rounds(&mut greetings, &restarted), [1; LIMIT as usize], "it never answers");
+        let restarted = member_map(&[("a", 1, true), ("b", 2, false)]);
+        assert_eq!(rounds(&mut greetings, &restarted), [1; MAX_GREETINGS as usize], "it never answers");
     }
 }

@@ -119,7 +119,7 @@ pub(super) fn view(chitchat: &Chitchat) -> (BTreeMap<String, GossipMember>, Unus
         if state.num_key_values() == 0 {
             continue;
         }
-        match read(id, state, is_alive(chitchat, id)) {
+        match from_state(id, state, is_alive(chitchat, id)) {
             Ok(member) => {
                 let is_newer = members.get(&member.name).is_none_or(|known| known.generation < member.generation);
                 if is_newer {
@@ -135,11 +135,11 @@ pub(super) fn view(chitchat: &Chitchat) -> (BTreeMap<String, GossipMember>, Unus
 }
 
 /// Number of known keys, for all nodes and all of their remembered generations.
-pub(super) fn keys(chitchat: &Chitchat) -> u64 {
+pub(super) fn key_count(chitchat: &Chitchat) -> u64 {
     chitchat.node_states().values().map(|state| state.num_key_values() as u64).sum()
 }
 
-fn read(id: &ChitchatId, state: &NodeState, alive: bool) -> Result<GossipMember, String> {
+fn from_state(id: &ChitchatId, state: &NodeState, alive: bool) -> Result<GossipMember, String> {
     parse(id, |key| state.get(key), alive)
 }
 
@@ -181,7 +181,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_head_reads_back_and_nothing_else_reads_as_one() {
+    fn route_head_is_parsed_strictly() {
         let head = RouteHead { generation: 7, version: 9, hash: 0xabc };
         assert_eq!(head.to_string().parse(), Ok(head));
         for wrong in ["", "1:2", "1:2:3", "+7:9:00000000000000000000000000000abc", "7:9:x", "7:9:00:1"] {

@@ -10,9 +10,9 @@ mod member;
 mod probes;
 mod seal;
 mod simulated;
+mod suppression;
 #[cfg(test)]
 mod tests;
-mod thinning;
 mod transport;
 
 use std::net::SocketAddr;
@@ -29,19 +29,19 @@ use tokio::task::JoinSet;
 pub use self::member::{GossipMember, Members, PublishedState, RouteHead};
 use self::member::{KEY_PROTOCOL, KEY_ROUTES, KEY_SECRETS, KEY_SOFTWARE, KEY_STATE};
 pub(super) use self::probes::Probes;
-use super::discovery::{Discovery, Outlook, Plan, Search, Seeds};
+use super::discovery::{Discovery, Search, SearchOptions, SearchStatus, Seeds};
 use super::secret::Ring;
 
 /// A node is dead after this multiple of the usual interval between its heartbeats. With chitchat's default of 8, a
 /// stall of 350 ms at an interval of 100 ms counted as a death.
 const PHI: f64 = 20.0;
 /// Longer intervals have a smaller factor, so that gossip detects a death within this time, or within eight intervals.
-const SILENCE: Duration = Duration::from_secs(12);
-const SAMPLES: usize = 1_000;
+const MAX_DETECTION: Duration = Duration::from_secs(12);
+const SAMPLE_WINDOW: usize = 1_000;
 /// Longer silences do not count towards the usual interval.
 const MAX_INTERVAL: Duration = Duration::from_secs(5);
 /// Dead nodes are forgotten soon: every restart has a new id, and the digest must fit into a datagram.
-const GRACE: Duration = Duration::from_secs(15 * 60);
+const DEAD_NODE_GRACE: Duration = Duration::from_secs(15 * 60);
 
 pub struct GossipSettings {
     /// The cluster's name. Other clusters are ignored.
@@ -111,8 +111,8 @@ impl Gossip {
         ways.extend(settings.discovery);
         let (joined_tx, is_joined) = watch::channel(false);
         let contacted = chitchat.clone();
-        let search = Search::start(Plan {
-            ways,
+        let search = Search::start(SearchOptions {
+            sources: ways,
             own: chitchat.chitchat_id().gossip_advertise_addr,
             // Fails only if chitchat's task has ended, which `failed` reports.
             contact: Arc::new(move |address| drop(contacted.gossip(address))),
@@ -121,7 +121,7 @@ impl Gossip {
             metrics,
         });
         let mut gossip = Self::run((chitchat.clone(), probes), head, (seeds, search, joined_tx), interval, known).await;
-        gossip.tasks.spawn(tell_of_secrets(chitchat, ring, gossip.push.clone()));
+        gossip.tasks.spawn(publish_secret_ids(chitchat, ring, gossip.push.clone()));
         Ok(gossip)
     }
 
@@ -152,7 +152,7 @@ impl Gossip {
             interval,
             keys,
             greetings: greeting::Greetings::default(),
-            seen: None,
+            last_checksum: None,
         };
         driver.refresh().await;
         let mut tasks = JoinSet::new();
@@ -203,7 +203,7 @@ impl Gossip {
     /// Gossips with an address now, whether it belongs to a member or not.
     pub async fn contact(&self, address: SocketAddr) {
         let Some(chitchat) = &self.chitchat else { return simulated::contact(address) };
-        self.probes.thinning.lock().push(tokio::time::Instant::now());
+        self.probes.suppressor.lock().record_push(tokio::time::Instant::now());
         // Fails only if chitchat's task has ended, which `failed` reports.
         let _ = chitchat.gossip(address);
     }
@@ -217,8 +217,8 @@ impl Gossip {
         &self.probes
     }
 
-    pub(super) fn outlook(&self) -> Outlook {
-        self.search.outlook()
+    pub(super) fn search_status(&self) -> SearchStatus {
+        self.search.status()
     }
 
     /// Ends the search for peers and removes this node's address from directories. For a node that leaves.
@@ -251,7 +251,7 @@ impl Gossip {
 }
 
 /// Publishes the ids of this node's secrets whenever they change.
-async fn tell_of_secrets(chitchat: Arc<ChitchatHandle>, mut ring: watch::Receiver<Ring>, push: Arc<Notify>) {
+async fn publish_secret_ids(chitchat: Arc<ChitchatHandle>, mut ring: watch::Receiver<Ring>, push: Arc<Notify>) {
     while ring.changed().await.is_ok() {
         let ids = ring.borrow_and_update().to_string();
         chitchat.with_chitchat(|chitchat| chitchat.self_node_state().set(KEY_SECRETS, &ids)).await;
@@ -270,12 +270,12 @@ async fn watch_for_others(mut members: watch::Receiver<Members>, own: String, jo
 }
 
 fn phi(interval: Duration) -> f64 {
-    SILENCE.div_duration_f64(interval).clamp(8.0, PHI)
+    MAX_DETECTION.div_duration_f64(interval).clamp(8.0, PHI)
 }
 
 /// Gossip detects a death within this time. In a larger cluster, heartbeats pass through more nodes. They arrive later and
 /// less often, and the last one keeps spreading after the death.
-pub(super) fn detection(interval: Duration, nodes: usize) -> Duration {
+pub(super) fn detection_time(interval: Duration, nodes: usize) -> Duration {
     interval.mul_f64(phi(interval)) * nodes.max(4).ilog2() / 2
 }
 
@@ -288,12 +288,12 @@ fn chitchat_config(settings: &GossipSettings) -> ChitchatConfig {
         seed_nodes: Vec::new(), // `discovery` finds peers, because its seeds can change
         failure_detector_config: FailureDetectorConfig::new(
             phi(settings.interval),
-            SAMPLES,
+            SAMPLE_WINDOW,
             MAX_INTERVAL,
             settings.interval,
-            GRACE,
+            DEAD_NODE_GRACE,
         ),
-        marked_for_deletion_grace_period: GRACE,
+        marked_for_deletion_grace_period: DEAD_NODE_GRACE,
         catchup_callback: None,
         extra_liveness_predicate: None,
         protocol_version: ProtocolVersion::V1,

@@ -8,10 +8,10 @@ use parking_lot::Mutex;
 
 use super::datagrams::Datagrams;
 use super::seal::Sealer;
-use super::thinning::Thinning;
+use super::suppression::Suppressor;
 
 /// The first byte. chitchat's own messages begin with the number of their version.
-pub(super) const MARK: u8 = 0xff;
+pub(super) const PROBE_TAG: u8 = 0xff;
 
 /// Returns whether the message was valid.
 type Handler = Box<dyn Fn(&[u8]) -> bool + Send + Sync>;
@@ -20,24 +20,24 @@ pub(crate) struct Probes {
     /// `None` on a simulated machine, whose datagrams are not encrypted.
     socket: Option<Arc<Datagrams>>,
     pub(super) sealer: Mutex<Sealer>,
-    pub(super) thinning: Mutex<Thinning>,
+    pub(super) suppressor: Mutex<Suppressor>,
     handler: OnceLock<Handler>,
 }
 
 impl Probes {
-    pub(super) const fn new(socket: Option<Arc<Datagrams>>, sealer: Sealer, thinning: Thinning) -> Self {
-        Self { socket, sealer: Mutex::new(sealer), thinning: Mutex::new(thinning), handler: OnceLock::new() }
+    pub(super) const fn new(socket: Option<Arc<Datagrams>>, sealer: Sealer, thinning: Suppressor) -> Self {
+        Self { socket, sealer: Mutex::new(sealer), suppressor: Mutex::new(thinning), handler: OnceLock::new() }
     }
 
-    /// See [`Datagrams::gather_for`].
-    pub(crate) fn gather_for(&self, time: Duration) {
+    /// See [`Datagrams::set_batch_delay`].
+    pub(crate) fn set_batch_delay(&self, time: Duration) {
         if let Some(socket) = &self.socket {
-            socket.gather_for(time);
+            socket.set_batch_delay(time);
         }
     }
 
     /// Sets the handler for messages of other nodes. It must not block.
-    pub(crate) fn receive_with(&self, handler: Handler) {
+    pub(crate) fn set_handler(&self, handler: Handler) {
         self.handler.set(handler).ok();
     }
 
@@ -52,7 +52,7 @@ impl Probes {
             return;
         };
         let (mut plain, mut sealed) = (Vec::with_capacity(1 + message.encoded_len()), Vec::new());
-        plain.push(MARK);
+        plain.push(PROBE_TAG);
         if message.encode(&mut plain).is_ok() && self.sealer.lock().seal(&plain, &mut sealed) {
             socket.try_send(&sealed, to).ok();
         }

@@ -22,20 +22,20 @@ use crate::secret::{KeyId, Keys, Ring};
 const VERSION: u8 = 2;
 const SESSION: std::ops::Range<usize> = 1..17;
 const COUNTER: std::ops::Range<usize> = 17..25;
-const HEADER: usize = 25;
-pub(super) const OVERHEAD: usize = HEADER + 16;
+const HEADER_LEN: usize = 25;
+pub(super) const OVERHEAD: usize = HEADER_LEN + 16;
 /// The longest payload of UDP over IPv4.
 pub(super) const MAX_DATAGRAM: usize = 65_507;
 /// A cluster has at most 129 nodes, each with a new session every ten minutes. This is more than can start while a
 /// session can be replayed.
 const MAX_SESSIONS: usize = 2_048;
 /// Limit for remembered own sessions. It covers all that can be replayed.
-const MAX_OWN: usize = 16;
+const MAX_OWN_SESSIONS: usize = 16;
 /// The maximum age of a sender's session, in seconds.
-const RENEWED: u32 = 600;
+const SESSION_SECS: u32 = 600;
 /// Additional tolerance for clock differences, in seconds. Peer links report wrong clocks, so gossip must still work to
 /// establish them.
-const SKEW: u32 = 3_000;
+const SKEW_SECS: u32 = 3_000;
 
 type Session = [u8; 16];
 /// Seconds since 1970.
@@ -59,7 +59,7 @@ pub(super) enum Rejected {
 
 pub(super) struct Sealer {
     session: Session,
-    began: Seconds,
+    started_at: Seconds,
     id: KeyId,
     key: LessSafeKey,
     counter: u64,
@@ -72,7 +72,7 @@ impl Sealer {
         session[4..8].copy_from_slice(&now.to_be_bytes());
         SystemRandom::new().fill(&mut session[8..]).ok()?;
         let key = session_key(keys.gossip(), &session)?;
-        Some(Self { session, began: now, id: keys.id(), key, counter: 0 })
+        Some(Self { session, started_at: now, id: keys.id(), key, counter: 0 })
     }
 
     pub(super) const fn session(&self) -> Session {
@@ -80,8 +80,8 @@ impl Sealer {
     }
 
     /// Whether to start a new session, because the secret has changed or this one is too old.
-    pub(super) fn is_over(&self, keys: &Keys, now: Seconds) -> bool {
-        self.id != keys.id() || self.began.abs_diff(now) >= RENEWED
+    pub(super) fn needs_renewal(&self, keys: &Keys, now: Seconds) -> bool {
+        self.id != keys.id() || self.started_at.abs_diff(now) >= SESSION_SECS
     }
 
     /// Replaces the content of `out` with the sealed text. False if the text is too long for a datagram.
@@ -96,7 +96,7 @@ impl Sealer {
         out.extend_from_slice(&self.session);
         out.extend_from_slice(&self.counter.to_be_bytes());
         out.extend_from_slice(plain);
-        let (header, body) = out.split_at_mut(HEADER);
+        let (header, body) = out.split_at_mut(HEADER_LEN);
         let tag = self.key.seal_in_place_separate_tag(nonce(self.counter), Aad::from(&*header), body);
         tag.map(|tag| out.extend_from_slice(tag.as_ref())).is_ok()
     }
@@ -107,19 +107,19 @@ pub(super) struct Opener {
     own: VecDeque<Session>,
     sessions: HashMap<Session, Sender>,
     /// Increases with each opened datagram, to find the least recently used session.
-    turn: u64,
+    tick: u64,
 }
 
 struct Sender {
     key: LessSafeKey,
-    window: Window,
-    used: u64,
+    window: ReplayWindow,
+    last_used: u64,
 }
 
 impl Opener {
     /// Marks a session as this node's own, so that its datagrams are ignored.
     pub(super) fn ignore_session(&mut self, session: Session) {
-        self.own.truncate(MAX_OWN - 1);
+        self.own.truncate(MAX_OWN_SESSIONS - 1);
         self.own.push_front(session);
     }
 
@@ -128,7 +128,7 @@ impl Opener {
         if !(OVERHEAD..=MAX_DATAGRAM).contains(&length) || datagram[0] != VERSION {
             return Err(Rejected::Malformed);
         }
-        let (header, body) = datagram.split_at_mut(HEADER);
+        let (header, body) = datagram.split_at_mut(HEADER_LEN);
         let session: Session = header[SESSION].try_into().map_err(|_| Rejected::Malformed)?;
         let counter = u64::from_be_bytes(header[COUNTER].try_into().map_err(|_| Rejected::Malformed)?);
         if self.own.contains(&session) {
@@ -137,7 +137,7 @@ impl Opener {
         let [a, b, c, d, e, f, g, h, ..] = session;
         // Look up the secret for every datagram, so that a removed secret is useless at once, even for known sessions.
         let keys = ring.find(KeyId([a, b, c, d])).ok_or(Rejected::Stranger)?;
-        self.turn += 1;
+        self.tick += 1;
         if let Some(sender) = self.sessions.get_mut(&session) {
             if !sender.window.is_new(counter) {
                 return Err(Rejected::Replayed);
@@ -145,23 +145,23 @@ impl Opener {
             let plain = sender.key.open_in_place(nonce(counter), Aad::from(&*header), body);
             let plain = plain.map_err(|_| Rejected::Forged)?;
             sender.window.mark(counter);
-            sender.used = self.turn;
+            sender.last_used = self.tick;
             return Ok(plain);
         }
-        if u32::from_be_bytes([e, f, g, h]).abs_diff(now) > RENEWED + SKEW {
+        if u32::from_be_bytes([e, f, g, h]).abs_diff(now) > SESSION_SECS + SKEW_SECS {
             return Err(Rejected::Stale);
         }
         let key = session_key(keys.gossip(), &session).ok_or(Rejected::Forged)?;
         let plain = key.open_in_place(nonce(counter), Aad::from(&*header), body);
         let plain = plain.map_err(|_| Rejected::Forged)?;
-        let (window, used) = (Window::starting_at(counter), self.turn);
-        self.remember(session, Sender { key, window, used });
+        let (window, used) = (ReplayWindow::starting_at(counter), self.tick);
+        self.remember(session, Sender { key, window, last_used: used });
         Ok(plain)
     }
 
     fn remember(&mut self, session: Session, sender: Sender) {
         if self.sessions.len() >= MAX_SESSIONS {
-            let oldest = self.sessions.iter().min_by_key(|(_, sender)| sender.used).map(|(session, _)| *session);
+            let oldest = self.sessions.iter().min_by_key(|(_, sender)| sender.last_used).map(|(session, _)| *session);
             if let Some(oldest) = oldest {
                 self.sessions.remove(&oldest);
             }
@@ -171,12 +171,12 @@ impl Opener {
 }
 
 /// The counters already seen in a session: the highest, and a bit for each of the 63 below it.
-struct Window {
+struct ReplayWindow {
     highest: u64,
     seen: u64,
 }
 
-impl Window {
+impl ReplayWindow {
     const fn starting_at(counter: u64) -> Self {
         Self { highest: counter, seen: 1 }
     }
@@ -262,7 +262,7 @@ mod tests {
     }
 
     #[test]
-    fn every_changed_bit_is_noticed_and_leaves_no_session_behind() {
+    fn flipped_bits_are_rejected_without_state() {
         let (mut sealer, mut opener) = pair();
         let datagram = sealed(&mut sealer, b"hello");
         for bit in 0..datagram.len() * 8 {
@@ -294,37 +294,40 @@ mod tests {
         let dropped = Ring::derive(new, [], "one");
         let next = &mut sealed(&mut sealer, b"x");
         assert_eq!(opener.open(next, &dropped, NOW), Err(Rejected::Stranger), "its session was known");
-        assert!(sealer.is_over(dropped.current(), NOW), "a node that got another secret seals with that");
+        assert!(sealer.needs_renewal(dropped.current(), NOW), "a node that got another secret seals with that");
     }
 
     #[test]
     fn recorded_datagrams_are_rejected_later() {
         let (mut sealer, mut opener) = (Sealer::new(ring().current(), NOW).unwrap(), Opener::default());
         let mut datagram = sealed(&mut sealer, b"x");
-        let late = NOW + RENEWED + SKEW + 1;
+        let late = NOW + SESSION_SECS + SKEW_SECS + 1;
         assert_eq!(opener.open(&mut datagram.clone(), &ring(), late), Err(Rejected::Stale));
-        assert_eq!(opener.open(&mut datagram.clone(), &ring(), NOW - RENEWED - SKEW - 1), Err(Rejected::Stale));
+        assert_eq!(
+            opener.open(&mut datagram.clone(), &ring(), NOW - SESSION_SECS - SKEW_SECS - 1),
+            Err(Rejected::Stale)
+        );
         assert!(opener.sessions.is_empty());
         assert!(opener.open(&mut datagram.clone(), &ring(), late - 1).is_ok(), "a clock may be off by 50 minutes");
         assert_eq!(opener.open(&mut datagram, &ring(), late + 9_999), Err(Rejected::Replayed));
-        assert!(!sealer.is_over(ring().current(), NOW + RENEWED - 1));
-        assert!(sealer.is_over(ring().current(), NOW + RENEWED));
-        assert!(sealer.is_over(ring().current(), NOW - RENEWED), "the clock was set back");
+        assert!(!sealer.needs_renewal(ring().current(), NOW + SESSION_SECS - 1));
+        assert!(sealer.needs_renewal(ring().current(), NOW + SESSION_SECS));
+        assert!(sealer.needs_renewal(ring().current(), NOW - SESSION_SECS), "the clock was set back");
     }
 
     #[test]
     fn own_datagrams_are_ignored() {
         let mut opener = Opener::default();
-        let mut sealers: Vec<_> = (0..=MAX_OWN).map(|_| Sealer::new(ring().current(), NOW).unwrap()).collect();
+        let mut sealers: Vec<_> = (0..=MAX_OWN_SESSIONS).map(|_| Sealer::new(ring().current(), NOW).unwrap()).collect();
         sealers.iter().for_each(|sealer| opener.ignore_session(sealer.session()));
         for sealer in &mut sealers[1..] {
             assert_eq!(opener.open(&mut sealed(sealer, b"x"), &ring(), NOW), Err(Rejected::Own));
         }
-        assert_eq!(opener.own.len(), MAX_OWN);
+        assert_eq!(opener.own.len(), MAX_OWN_SESSIONS);
     }
 
     #[test]
-    fn the_sessions_remembered_are_bounded_and_the_one_in_use_stays() {
+    fn session_cache_evicts_least_recently_used() {
         let (mut used, mut opener) = pair();
         for _ in 0..MAX_SESSIONS + 10 {
             assert!(opener.open(&mut sealed(&mut used, b"x")).is_ok());

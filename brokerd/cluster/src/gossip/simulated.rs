@@ -12,9 +12,9 @@ use tokio::task::JoinSet;
 
 use super::member::{self, KEY_ROUTES, Members, RouteHead};
 use super::seal::Sealer;
-use super::thinning::Thinning;
+use super::suppression::Suppressor;
 use super::{Gossip, GossipError, GossipSettings, Probes, watch_for_others};
-use crate::discovery::{Plan, Search, Seeds};
+use crate::discovery::{Search, SearchOptions, Seeds};
 
 impl Gossip {
     pub(super) fn simulate(
@@ -28,7 +28,7 @@ impl Gossip {
         let (mut lists, mut datagrams) = opened.ok_or_else(|| GossipError(anyhow!("it has no socket")))?;
         let sealer =
             Sealer::new(ring.borrow().current(), 0).ok_or_else(|| GossipError(anyhow!("no random numbers")))?;
-        let probes = Arc::new(Probes::new(None, sealer, Thinning::new(interval)));
+        let probes = Arc::new(Probes::new(None, sealer, Suppressor::new(interval)));
 
         let (members_tx, members) = watch::channel(parse(&lists.borrow_and_update()));
         let (head, mut head_rx) = watch::channel(head);
@@ -52,8 +52,8 @@ impl Gossip {
         }));
 
         let (seeds, seeds_rx) = watch::channel(settings.seeds);
-        let plan = Plan {
-            ways: vec![Box::new(Seeds::new(seeds_rx))],
+        let plan = SearchOptions {
+            sources: vec![Box::new(Seeds::new(seeds_rx))],
             own: address,
             contact: Arc::new(contact),
             is_joined,

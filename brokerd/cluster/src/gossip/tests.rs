@@ -60,16 +60,16 @@ async fn start_at(
 }
 
 impl Node {
-    async fn sees(&self, what: &str, mut is_seen: impl FnMut(&Members) -> bool) -> Members {
+    async fn wait_for(&self, what: &str, mut is_seen: impl FnMut(&Members) -> bool) -> Members {
         let mut members = self.gossip.members();
         let seen = timeout(TIMEOUT, members.wait_for(|members| is_seen(members))).await;
         let Ok(seen) = seen else { panic!("never saw {what}, but {:#?}", *self.gossip.members().borrow()) };
         seen.unwrap()
     }
 
-    async fn sees_alive(&self, names: &[&str]) -> Members {
+    async fn wait_alive(&self, names: &[&str]) -> Members {
         let what = format!("{names:?} alive");
-        self.sees(&what, |members| {
+        self.wait_for(&what, |members| {
             let alive: Vec<_> = members.values().filter(|m| m.alive).map(|m| m.name.as_str()).collect();
             alive == names
         })
@@ -127,7 +127,7 @@ async fn three_nodes_gossip_one_view() {
     let b = start("b", 2, SECRET, &[a.address]).await;
     let c = start("c", 3, SECRET, &[a.address]).await;
     for node in [&a, &b, &c] {
-        let members = node.sees_alive(&["a", "b", "c"]).await;
+        let members = node.wait_alive(&["a", "b", "c"]).await;
         assert_eq!(members["b"].generation, 2);
         assert_eq!(members["b"].address, b.address);
         assert_eq!(members["b"].protocol, 7);
@@ -140,7 +140,7 @@ async fn three_nodes_gossip_one_view() {
     c.gossip.set_state(PublishedState::Ready).await;
     for node in [&a, &b, &c] {
         let is_seen = |members: &Members| members["c"].head == head && members["c"].state == PublishedState::Ready;
-        node.sees("the head and the state of c", is_seen).await;
+        node.wait_for("the head and the state of c", is_seen).await;
         assert_eq!(node.rejected(), 0);
         assert!(node.gossip.unusable().is_empty());
     }
@@ -153,30 +153,30 @@ async fn new_nodes_meet_before_next_round() {
     let b = start("b", &[a.address]).await;
     let c = start("c", &[a.address]).await;
     for node in [&a, &b, &c] {
-        node.sees_alive(&["a", "b", "c"]).await;
+        node.wait_alive(&["a", "b", "c"]).await;
     }
 }
 
 #[test]
 fn long_intervals_detect_deaths_sooner() {
-    assert_eq!([7, 8, 58, 100].map(|nodes| detection(Duration::from_secs(1), nodes).as_secs()), [12, 18, 30, 36]);
-    let after = |millis| detection(Duration::from_millis(millis), 3).as_secs_f64();
+    assert_eq!([7, 8, 58, 100].map(|nodes| detection_time(Duration::from_secs(1), nodes).as_secs()), [12, 18, 30, 36]);
+    let after = |millis| detection_time(Duration::from_millis(millis), 3).as_secs_f64();
     assert_eq!([250, 1_000, 10_000].map(after), [5.0, 12.0, 80.0]);
 }
 
 #[tokio::test]
-async fn a_node_with_another_secret_sees_only_itself_and_is_counted() {
+async fn node_with_another_secret_stays_alone() {
     let a = start("a", 1, SECRET, &[]).await;
     let b = start("b", 1, SECRET, &[a.address]).await;
     let stranger = start("x", 1, "another secret of it", &[a.address]).await;
-    a.sees_alive(&["a", "b"]).await;
+    a.wait_alive(&["a", "b"]).await;
     let tap = Tap::new().await;
     let said = tap.capture(&stranger).await;
     let before = a.rejected();
     tap.0.send_to(&said, a.address).await.unwrap();
     tap.barrier(&b, &a).await;
     assert!(a.rejected() > before);
-    assert_eq!(stranger.sees_alive(&["x"]).await.len(), 1);
+    assert_eq!(stranger.wait_alive(&["x"]).await.len(), 1);
     assert_eq!(a.gossip.members().borrow().len(), 2);
 }
 
@@ -184,7 +184,7 @@ async fn a_node_with_another_secret_sees_only_itself_and_is_counted() {
 async fn a_replayed_datagram_is_dropped_and_counted() {
     let a = start("a", 1, SECRET, &[]).await;
     let b = start("b", 1, SECRET, &[a.address]).await;
-    a.sees_alive(&["a", "b"]).await;
+    a.wait_alive(&["a", "b"]).await;
     let tap = Tap::new().await;
     let captured = tap.barrier(&b, &a).await;
     assert_eq!(a.rejected(), 0, "the first copy is what its sender meant");
@@ -194,10 +194,10 @@ async fn a_replayed_datagram_is_dropped_and_counted() {
 }
 
 #[tokio::test]
-async fn replayed_datagram_is_dropped() {
+async fn replay_from_any_address_or_age_is_dropped() {
     let a = start("a", 1, SECRET, &[]).await;
     let b = start("b", 1, SECRET, &[a.address]).await;
-    a.sees_alive(&["a", "b"]).await;
+    a.wait_alive(&["a", "b"]).await;
     let (tap, elsewhere) = (Tap::new().await, Tap::new().await);
     let captured = tap.barrier(&b, &a).await;
     elsewhere.0.send_to(&captured, a.address).await.unwrap();
@@ -218,7 +218,7 @@ async fn replayed_datagram_is_dropped() {
 async fn forged_truncated_and_huge_datagrams_are_dropped_and_counted() {
     let a = start("a", 1, SECRET, &[]).await;
     let b = start("b", 1, SECRET, &[a.address]).await;
-    a.sees_alive(&["a", "b"]).await;
+    a.wait_alive(&["a", "b"]).await;
     let before = a.gossip.members().borrow().clone();
     let tap = Tap::new().await;
     let real = tap.capture(&b).await; // only the tap has received it
@@ -232,7 +232,7 @@ async fn forged_truncated_and_huge_datagrams_are_dropped_and_counted() {
     }
     tap.barrier(&b, &a).await;
     assert_eq!(a.dropped(), (7, 0, 0));
-    assert_eq!(a.sees_alive(&["a", "b"]).await, before);
+    assert_eq!(a.wait_alive(&["a", "b"]).await, before);
 }
 
 #[tokio::test]
@@ -242,8 +242,8 @@ async fn foreign_cluster_stays_separate() {
     let x = start_in("other", "x", 1, SECRET, &[a.address]).await;
     let y = start_in("other", "y", 1, SECRET, &[x.address, b.address]).await;
     a.gossip.set_seeds(vec![x.address.to_string()]);
-    a.sees_alive(&["a", "b"]).await;
-    x.sees_alive(&["x", "y"]).await;
+    a.wait_alive(&["a", "b"]).await;
+    x.wait_alive(&["x", "y"]).await;
     let tap = Tap::new().await;
     for (from, to, friend) in [(&x, &a, &b), (&a, &x, &y)] {
         let said = tap.capture(from).await;
@@ -260,15 +260,15 @@ async fn gossip_secret_rotates_without_loss() {
     const NEW: &str = "the secret that is to come";
     let a = start("a", 1, SECRET, &[]).await;
     let b = start("b", 1, SECRET, &[a.address]).await;
-    a.sees_alive(&["a", "b"]).await;
-    b.sees_alive(&["a", "b"]).await;
+    a.wait_alive(&["a", "b"]).await;
+    b.wait_alive(&["a", "b"]).await;
     let steps =
         [Ring::derive(SECRET, [NEW], "test"), Ring::derive(NEW, [SECRET], "test"), Ring::derive(NEW, [], "test")];
     for ring in steps {
         for (node, other) in [(&a, &b), (&b, &a)] {
             node.ring.send_replace(ring.clone());
             let name = if node.address == a.address { "a" } else { "b" };
-            other.sees("what it holds now", |members| members[name].secrets == ring.to_string()).await;
+            other.wait_for("what it holds now", |members| members[name].secrets == ring.to_string()).await;
         }
     }
     assert_eq!((a.rejected(), b.rejected()), (0, 0));
@@ -278,20 +278,20 @@ async fn gossip_secret_rotates_without_loss() {
     tap.0.send_to(&said, a.address).await.unwrap();
     tap.barrier(&b, &a).await;
     assert!(a.dropped().1 > 0);
-    a.sees_alive(&["a", "b"]).await;
+    a.wait_alive(&["a", "b"]).await;
 }
 
 #[tokio::test]
 async fn other_gossip_versions_are_members() {
     let a = start("a", 1, SECRET, &[]).await;
     let b = start("b", 1, SECRET, &[a.address]).await;
-    a.sees_alive(&["a", "b"]).await;
+    a.wait_alive(&["a", "b"]).await;
     let said = |chitchat: &mut chitchat::Chitchat| {
         chitchat.self_node_state().set("of-a-later-version", "whatever it means");
         chitchat.self_node_state().delete(KEY_SECRETS); // missing in an earlier version
     };
     b.gossip.chitchat.as_ref().unwrap().with_chitchat(said).await;
-    let members = a.sees("that it tells of no secrets", |members| members["b"].secrets.is_empty()).await;
+    let members = a.wait_for("that it tells of no secrets", |members| members["b"].secrets.is_empty()).await;
     assert_eq!((members.len(), a.gossip.unusable().len()), (2, 0));
 }
 
@@ -299,7 +299,7 @@ async fn other_gossip_versions_are_members() {
 async fn ten_thousand_random_datagrams_change_nothing() {
     let a = start("a", 1, SECRET, &[]).await;
     let b = start("b", 1, SECRET, &[a.address]).await;
-    a.sees_alive(&["a", "b"]).await;
+    a.wait_alive(&["a", "b"]).await;
     let before = a.gossip.members().borrow().clone();
     let tap = Tap::new().await;
     let real = tap.barrier(&b, &a).await;
@@ -321,18 +321,18 @@ async fn ten_thousand_random_datagrams_change_nothing() {
     }
     assert_eq!(a.rejected(), 10_000);
     // A stall of this machine may briefly look like a death, but must have no other effect.
-    assert_eq!(a.sees_alive(&["a", "b"]).await, before);
+    assert_eq!(a.wait_alive(&["a", "b"]).await, before);
 }
 
 #[tokio::test]
 async fn a_restart_with_a_higher_generation_replaces_the_older_one() {
     let a = start("a", 1, SECRET, &[]).await;
     let b = start("b", 7, SECRET, &[a.address]).await;
-    a.sees_alive(&["a", "b"]).await;
+    a.wait_alive(&["a", "b"]).await;
     drop(b);
     let b = start("b", 8, SECRET, &[a.address]).await;
     let is_seen = |members: &Members| members["b"].generation == 8 && members["b"].alive;
-    let members = a.sees("generation 8 of b", is_seen).await;
+    let members = a.wait_for("generation 8 of b", is_seen).await;
     assert_eq!(members["b"].address, b.address);
     assert_eq!(members.len(), 2);
 }
@@ -341,9 +341,9 @@ async fn a_restart_with_a_higher_generation_replaces_the_older_one() {
 async fn a_node_that_stops_is_seen_dead_and_stays_listed() {
     let a = start("a", 1, SECRET, &[]).await;
     let b = start("b", 1, SECRET, &[a.address]).await;
-    a.sees_alive(&["a", "b"]).await;
+    a.wait_alive(&["a", "b"]).await;
     timeout(TIMEOUT, b.gossip.shutdown()).await.expect("shutdown ends");
-    let members = a.sees_alive(&["a"]).await;
+    let members = a.wait_alive(&["a"]).await;
     assert!(!members["b"].alive);
 }
 
@@ -352,12 +352,12 @@ async fn contact_and_new_seeds_join_at_run_time() {
     let a = start("a", 1, SECRET, &[]).await;
     let b = start("b", 1, SECRET, &[]).await;
     b.gossip.contact(a.address).await;
-    a.sees_alive(&["a", "b"]).await;
-    b.sees_alive(&["a", "b"]).await;
+    a.wait_alive(&["a", "b"]).await;
+    b.wait_alive(&["a", "b"]).await;
     let c = start("c", 1, SECRET, &[]).await;
     c.gossip.set_seeds(vec![c.address.to_string(), b.address.to_string(), "no port".to_owned()]);
     for node in [&a, &b, &c] {
-        node.sees_alive(&["a", "b", "c"]).await;
+        node.wait_alive(&["a", "b", "c"]).await;
     }
 }
 
@@ -366,7 +366,7 @@ async fn a_seed_that_starts_later_is_found() {
     let late = UdpSocket::bind("127.0.0.1:0").await.unwrap();
     let address = late.local_addr().unwrap();
     let a = start("a", 1, SECRET, &[address]).await;
-    a.sees_alive(&["a"]).await;
+    a.wait_alive(&["a"]).await;
     // Datagrams sent to the seed before its start are lost, as with a closed port.
     let mut bytes = [0; 2_048];
     late.recv(&mut bytes).await.unwrap();
@@ -387,26 +387,26 @@ async fn a_seed_that_starts_later_is_found() {
         keys: Arc::default(),
     };
     let _b = Gossip::start(settings).await.unwrap();
-    a.sees_alive(&["a", "b"]).await;
+    a.wait_alive(&["a", "b"]).await;
 }
 
 #[tokio::test]
 async fn unreadable_gossip_member_is_reported() {
     let a = start("a", 1, SECRET, &[]).await;
     let b = start("b", 1, SECRET, &[a.address]).await;
-    a.sees_alive(&["a", "b"]).await;
+    a.wait_alive(&["a", "b"]).await;
     b.gossip
         .chitchat
         .as_ref()
         .unwrap()
         .with_chitchat(|chitchat| chitchat.self_node_state().set(KEY_STATE, "dancing"))
         .await;
-    a.sees_alive(&["a"]).await;
+    a.wait_alive(&["a"]).await;
     assert_eq!(a.gossip.unusable(), [("b".to_owned(), "`st` is not a known state".to_owned())]);
 }
 
 #[tokio::test]
-async fn the_end_of_chitchats_task_is_noticed() {
+async fn chitchat_task_exit_is_detected() {
     let a = start("a", 1, SECRET, &[]).await;
     a.gossip.chitchat.as_ref().unwrap().abort();
     timeout(TIMEOUT, a.gossip.failed()).await.expect("the end of the gossip was not noticed");
@@ -417,7 +417,7 @@ async fn probes_arrive_once_and_only_with_the_secret() {
     let (a, b) = (start("a", 1, SECRET, &[]).await, start("b", 1, SECRET, &[]).await);
     let stranger = start("c", 1, "another secret of it", &[]).await;
     let (heard_tx, mut heard_rx) = tokio::sync::mpsc::channel(8);
-    b.gossip.probes().receive_with(Box::new(move |bytes| {
+    b.gossip.probes().set_handler(Box::new(move |bytes| {
         heard_tx.try_send(bytes.to_vec()).unwrap();
         true
     }));

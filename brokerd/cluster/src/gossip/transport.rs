@@ -18,10 +18,10 @@ use tokio::time::Instant;
 
 use super::codec::{Codec, is_transient};
 use super::datagrams::{Datagrams, Inbox};
-use super::probes::{MARK, Probes};
+use super::probes::{PROBE_TAG, Probes};
 use super::seal::{MAX_DATAGRAM, OVERHEAD, Opener, Rejected, Sealer};
-use super::thinning::Thinning;
-use crate::quiet::Quiet;
+use super::suppression::Suppressor;
+use crate::log_limit::LogLimit;
 use crate::secret::Ring;
 
 pub(super) struct SealedTransport(Mutex<Option<SealedSocket>>);
@@ -38,7 +38,7 @@ impl SealedTransport {
         let mut opener = Opener::default();
         opener.ignore_session(sealer.session());
         let datagrams = Datagrams::new(udp)?;
-        let shared = Arc::new(Probes::new(Some(datagrams.clone()), sealer, Thinning::new(interval)));
+        let shared = Arc::new(Probes::new(Some(datagrams.clone()), sealer, Suppressor::new(interval)));
         let socket = SealedSocket {
             shared: shared.clone(),
             inbox: Inbox::new(datagrams.clone()),
@@ -47,7 +47,7 @@ impl SealedTransport {
             ring,
             opener,
             counters,
-            said: Quiet::default(),
+            log_limit: LogLimit::default(),
             received: vec![0; usize::from(u16::MAX) + 1].into_boxed_slice(),
             sealed: Vec::new(),
             being_decoded: None,
@@ -72,7 +72,7 @@ struct SealedSocket {
     ring: watch::Receiver<Ring>,
     opener: Opener,
     counters: Arc<Counters>,
-    said: Quiet,
+    log_limit: LogLimit,
     received: Box<[u8]>,
     sealed: Vec<u8>,
     /// The sender and length of the datagram in the codec. Kept here to survive a cancelled `recv`.
@@ -96,14 +96,14 @@ impl SealedSocket {
             Rejected::Replayed | Rejected::Stale => self.counters.inc(Metric::GossipReplayed),
             _ => {}
         }
-        if !told.is_empty() && self.said.allows(Instant::now()) {
+        if !told.is_empty() && self.log_limit.allows(Instant::now()) {
             tracing::warn!(%from, "rejected gossip {told}");
         }
     }
 
-    fn renew(&mut self) {
+    fn renew_session(&mut self) {
         let (ring, now) = (self.ring.borrow(), wall_seconds());
-        if !self.shared.sealer.lock().is_over(ring.current(), now) {
+        if !self.shared.sealer.lock().needs_renewal(ring.current(), now) {
             return;
         }
         match Sealer::new(ring.current(), now) {
@@ -115,7 +115,7 @@ impl SealedSocket {
         }
     }
 
-    async fn take_datagram(&mut self) -> anyhow::Result<()> {
+    async fn receive_datagram(&mut self) -> anyhow::Result<()> {
         let (length, from) = match self.inbox.recv(&mut self.received).await {
             Ok(received) => received,
             Err(error) if is_transient(&error) => return Ok(()),
@@ -124,7 +124,7 @@ impl SealedSocket {
         // There is no await from here on, so a cancelled `recv` loses nothing.
         let opened = self.opener.open(&mut self.received[..length], &self.ring.borrow(), wall_seconds());
         match opened {
-            Ok([MARK, probe @ ..]) => {
+            Ok([PROBE_TAG, probe @ ..]) => {
                 if !self.shared.receive(probe) {
                     self.reject(from, Rejected::Malformed);
                 }
@@ -147,9 +147,9 @@ impl Socket for SealedSocket {
     }
 
     async fn send(&mut self, to: SocketAddr, message: ChitchatEnvelope) -> anyhow::Result<SendOutcome> {
-        self.renew();
+        self.renew_session();
         let begins = matches!(message.message, ChitchatMessage::Syn { .. });
-        if begins && !self.shared.thinning.lock().allows(to, Instant::now()) {
+        if begins && !self.shared.suppressor.lock().allows(to, Instant::now()) {
             return Ok(SendOutcome { num_bytes_sent: 0 });
         }
         let Some(plain) = self.codec.encode(message).await? else {
@@ -183,7 +183,7 @@ impl Socket for SealedSocket {
                     None => self.reject(from_addr, Rejected::Malformed),
                 }
             }
-            self.take_datagram().await?;
+            self.receive_datagram().await?;
         }
     }
 }

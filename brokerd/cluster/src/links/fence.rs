@@ -28,20 +28,20 @@ struct Newest {
 pub(crate) struct LinkPermit {
     /// Cancelled by a newer link.
     pub(crate) token: CancellationToken,
-    _turn: OwnedMutexGuard<()>,
+    _guard: OwnedMutexGuard<()>,
 }
 
 impl Fence {
     /// Admits a link if it is newer than all before it. Waits until those have ended.
-    pub(crate) async fn enter(&self, link: Link, generation: u64, session: u64) -> Option<LinkPermit> {
-        let token = self.announce(link, generation, session)?;
+    pub(crate) async fn admit(&self, link: Link, generation: u64, session: u64) -> Option<LinkPermit> {
+        let token = self.supersede(link, generation, session)?;
         let turn = if link == Link::Messages { &self.messages } else { &self.control };
-        let permit = LinkPermit { _turn: turn.clone().lock_owned().await, token };
+        let permit = LinkPermit { _guard: turn.clone().lock_owned().await, token };
         // An even newer link may have arrived during the wait.
         (!permit.token.is_cancelled()).then_some(permit)
     }
 
-    fn announce(&self, link: Link, generation: u64, session: u64) -> Option<CancellationToken> {
+    fn supersede(&self, link: Link, generation: u64, session: u64) -> Option<CancellationToken> {
         let mut newest = self.newest.lock();
         let token = CancellationToken::new();
         if link == Link::Messages {
@@ -61,13 +61,13 @@ impl Fence {
         Some(token)
     }
 
-    pub(crate) async fn ended(&self) {
+    pub(crate) async fn await_closed(&self) {
         drop(self.control.lock().await);
     }
 
     /// Admits no further link, and waits until the messages link has ended.
-    pub(crate) async fn close_for_good(&self) {
-        self.announce(Link::Control, u64::MAX, u64::MAX);
+    pub(crate) async fn close_forever(&self) {
+        self.supersede(Link::Control, u64::MAX, u64::MAX);
         drop(self.messages.lock().await);
     }
 
@@ -88,10 +88,10 @@ mod tests {
     #[tokio::test]
     async fn newer_link_replaces_older() {
         let fence = Fence::default();
-        let first = fence.enter(Link::Control, 1, 1).await.unwrap();
-        let messages = fence.enter(Link::Messages, 1, 1).await.unwrap();
-        assert!(fence.enter(Link::Control, 1, 1).await.is_none());
-        let mut second = Box::pin(fence.enter(Link::Control, 1, 2));
+        let first = fence.admit(Link::Control, 1, 1).await.unwrap();
+        let messages = fence.admit(Link::Messages, 1, 1).await.unwrap();
+        assert!(fence.admit(Link::Control, 1, 1).await.is_none());
+        let mut second = Box::pin(fence.admit(Link::Control, 1, 2));
         tokio::select! {
             biased;
             _ = &mut second => panic!("it did not wait for the first to end"),
@@ -100,21 +100,21 @@ mod tests {
         assert!(messages.token.is_cancelled());
         drop(first);
         assert!(second.await.is_some());
-        assert!(fence.enter(Link::Messages, 1, 1).await.is_none(), "its control link is gone");
-        assert!(fence.enter(Link::Control, 0, 9).await.is_none(), "an older generation");
+        assert!(fence.admit(Link::Messages, 1, 1).await.is_none(), "its control link is gone");
+        assert!(fence.admit(Link::Control, 0, 9).await.is_none(), "an older generation");
     }
 
     #[tokio::test]
     async fn closed_fence_ends_its_links_and_admits_none() {
         let fence = Fence::default();
-        drop(fence.enter(Link::Control, 1, 1).await.unwrap());
-        let messages = fence.enter(Link::Messages, 1, 1).await.unwrap();
+        drop(fence.admit(Link::Control, 1, 1).await.unwrap());
+        let messages = fence.admit(Link::Messages, 1, 1).await.unwrap();
         tokio::select! {
             biased;
-            () = fence.close_for_good() => panic!("it did not wait for the link to end"),
+            () = fence.close_forever() => panic!("it did not wait for the link to end"),
             () = messages.token.cancelled() => drop(messages),
         }
-        assert!(fence.enter(Link::Messages, 1, 1).await.is_none());
-        assert!(fence.enter(Link::Control, 2, 2).await.is_none());
+        assert!(fence.admit(Link::Messages, 1, 1).await.is_none());
+        assert!(fence.admit(Link::Control, 2, 2).await.is_none());
     }
 }

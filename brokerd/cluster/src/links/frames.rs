@@ -19,7 +19,7 @@ pub(crate) const MAX_MESSAGES: usize = (256 << 20) + (1 << 20);
 /// The longest frame of a handshake, whose sender is not yet authenticated.
 pub(crate) const MAX_HANDSHAKE: usize = 4 << 10;
 /// Capacity that a write buffer keeps between frames.
-const KEPT: usize = 512 << 10;
+const RETAINED_CAPACITY: usize = 512 << 10;
 
 #[derive(Debug)]
 pub(crate) struct FrameReader<R> {
@@ -35,14 +35,14 @@ impl<R: AsyncRead + Unpin> FrameReader<R> {
 
     /// Accepts longer frames once the handshake is complete. Memory grows with the received bytes, not with the
     /// announced length.
-    pub(crate) const fn trust(&mut self, limit: usize) {
+    pub(crate) const fn set_limit(&mut self, limit: usize) {
         self.limit = limit;
     }
 
     /// The next frame, or `None` at the end of the stream. Cancel-safe: bytes already read stay in the buffer.
     pub(crate) async fn next(&mut self) -> io::Result<Option<Frame>> {
         loop {
-            if let Some(frame) = self.take()? {
+            if let Some(frame) = self.parse_buffered()? {
                 return Ok(Some(frame));
             }
             self.buffer.reserve(16 << 10);
@@ -52,7 +52,7 @@ impl<R: AsyncRead + Unpin> FrameReader<R> {
         }
     }
 
-    pub(crate) fn take(&mut self) -> io::Result<Option<Frame>> {
+    pub(crate) fn parse_buffered(&mut self) -> io::Result<Option<Frame>> {
         let Some(prefix) = self.buffer.first_chunk::<4>() else {
             return Ok(None);
         };
@@ -121,7 +121,7 @@ impl<W: AsyncWrite + Unpin> FrameWriter<W> {
             ready!(Pin::new(&mut self.stream).poll_flush(cx))?;
         }
         self.is_dirty = false;
-        if self.buffer.capacity() > KEPT {
+        if self.buffer.capacity() > RETAINED_CAPACITY {
             self.buffer = BytesMut::new();
         }
         Poll::Ready(Ok(()))
@@ -146,7 +146,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn frames_come_out_as_they_went_in_however_they_are_cut() {
+    async fn frames_survive_any_split() {
         let mut writer = FrameWriter::new(Vec::new());
         for id in 0..3 {
             writer.push(id, Body::Probe(Probe { id, sent_ms: 0 })).unwrap();
@@ -171,7 +171,7 @@ mod tests {
         let mut reader = FrameReader::new(&[0, 0, 16, 1, 0][..]);
         assert!(reader.next().await.is_err());
         let mut reader = FrameReader::new(&[0xff; 64][..]);
-        reader.trust(MAX_CONTROL);
+        reader.set_limit(MAX_CONTROL);
         assert!(reader.next().await.is_err());
     }
 }

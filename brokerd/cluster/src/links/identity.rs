@@ -80,15 +80,15 @@ impl Identity {
 
     /// Completes when this secret is no longer the one with which this node authenticates.
     pub(crate) async fn await_superseded(&self, id: KeyId) {
-        self.until(|ring| ring.current().id() != id).await;
+        self.await_ring(|ring| ring.current().id() != id).await;
     }
 
     /// Completes when this node no longer accepts this secret.
     pub(crate) async fn await_dropped(&self, id: KeyId) {
-        self.until(|ring| ring.find(id).is_none()).await;
+        self.await_ring(|ring| ring.find(id).is_none()).await;
     }
 
-    async fn until(&self, is_so: impl Fn(&Ring) -> bool) {
+    async fn await_ring(&self, is_so: impl Fn(&Ring) -> bool) {
         let mut ring = self.ring.subscribe();
         while !is_so(&ring.borrow_and_update()) {
             if ring.changed().await.is_err() {
@@ -99,11 +99,11 @@ impl Identity {
 
     /// A node's proof for one TLS session, from these keys and the session's exporter.
     pub(crate) fn proof(&self, keys: &Keys, exporter: &[u8; 32], role: Role, node: &str, generation: u64) -> Vec<u8> {
-        hmac::sign(keys.peer_proof(), &self.statement(exporter, role, node, generation)).as_ref().to_vec()
+        hmac::sign(keys.peer_proof(), &self.signed_data(exporter, role, node, generation)).as_ref().to_vec()
     }
 
     /// Returns the accepted secret that matches the other side's proof. Compares in constant time.
-    pub(crate) fn proven_by(
+    pub(crate) fn verify_proof(
         &self,
         exporter: &[u8; 32],
         role: Role,
@@ -111,12 +111,12 @@ impl Identity {
         generation: u64,
         proof: &[u8],
     ) -> Option<Keys> {
-        let said = self.statement(exporter, role, node, generation);
+        let said = self.signed_data(exporter, role, node, generation);
         let ring = self.ring.borrow();
         ring.iter().find(|keys| hmac::verify(keys.peer_proof(), &said, proof).is_ok()).cloned()
     }
 
-    fn statement(&self, exporter: &[u8; 32], role: Role, node: &str, generation: u64) -> Vec<u8> {
+    fn signed_data(&self, exporter: &[u8; 32], role: Role, node: &str, generation: u64) -> Vec<u8> {
         let mut said = exporter.to_vec();
         said.push(match role {
             Role::Dialer => 1,
@@ -180,15 +180,15 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_proof_is_for_one_session_one_role_one_node_and_one_secret() {
+    fn proof_binds_session_role_node_and_secret() {
         let ours = identity(OLD, &[]);
         let proof = ours.proof(ours.ring().current(), &[1; 32], Role::Dialer, "a", 7);
-        assert!(ours.proven_by(&[1; 32], Role::Dialer, "a", 7, &proof).is_some());
-        assert!(ours.proven_by(&[2; 32], Role::Dialer, "a", 7, &proof).is_none());
-        assert!(ours.proven_by(&[1; 32], Role::Acceptor, "a", 7, &proof).is_none());
-        assert!(ours.proven_by(&[1; 32], Role::Dialer, "b", 7, &proof).is_none());
-        assert!(ours.proven_by(&[1; 32], Role::Dialer, "a", 8, &proof).is_none());
-        assert!(identity(NEW, &[]).proven_by(&[1; 32], Role::Dialer, "a", 7, &proof).is_none());
+        assert!(ours.verify_proof(&[1; 32], Role::Dialer, "a", 7, &proof).is_some());
+        assert!(ours.verify_proof(&[2; 32], Role::Dialer, "a", 7, &proof).is_none());
+        assert!(ours.verify_proof(&[1; 32], Role::Acceptor, "a", 7, &proof).is_none());
+        assert!(ours.verify_proof(&[1; 32], Role::Dialer, "b", 7, &proof).is_none());
+        assert!(ours.verify_proof(&[1; 32], Role::Dialer, "a", 8, &proof).is_none());
+        assert!(identity(NEW, &[]).verify_proof(&[1; 32], Role::Dialer, "a", 7, &proof).is_none());
     }
 
     const OLD: &str = "a secret of 16 bytes";
@@ -202,10 +202,10 @@ mod tests {
     fn accepted_secret_proves_until_dropped() {
         let (old, ours) = (identity(OLD, &[]), identity(NEW, &[OLD]));
         let proof = old.proof(old.ring().current(), &[1; 32], Role::Dialer, "a", 7);
-        let by = ours.proven_by(&[1; 32], Role::Dialer, "a", 7, &proof).map(|keys| keys.id());
+        let by = ours.verify_proof(&[1; 32], Role::Dialer, "a", 7, &proof).map(|keys| keys.id());
         assert_eq!(by, Some(old.ring().current().id()));
         ours.set_ring(Ring::derive(NEW, [], "c"));
-        assert!(ours.proven_by(&[1; 32], Role::Dialer, "a", 7, &proof).is_none());
+        assert!(ours.verify_proof(&[1; 32], Role::Dialer, "a", 7, &proof).is_none());
     }
 
     #[test]

@@ -1,17 +1,17 @@
 //! One link between two nodes: its frames, the identity of the peer, write access, and open requests. Does not
 //! interpret frames.
 
-pub(super) mod asks;
 pub(super) mod fence;
 pub(super) mod frames;
 pub(super) mod identity;
-pub(super) mod late;
-pub(super) mod outlet;
+pub(super) mod lateness;
 pub(super) mod port;
+pub(super) mod requests;
+pub(super) mod shared_writer;
 
 use tokio::io::WriteHalf;
 
 /// TLS over TCP, or a connection of the simulator.
 pub(crate) type Stream = Box<dyn platform::simulation::Stream>;
 pub(crate) type Writer = frames::FrameWriter<WriteHalf<Stream>>;
-pub(crate) type Outlet = outlet::Outlet<WriteHalf<Stream>>;
+pub(crate) type SharedWriter = shared_writer::SharedWriter<WriteHalf<Stream>>;

@@ -18,7 +18,7 @@ use crate::routes::lease::MARGIN;
 use crate::{Departure, Process};
 
 #[derive(Debug, Default)]
-pub(crate) struct Agreed {
+pub(crate) struct AgreedMembers {
     /// Empty unless this node is a member itself.
     members: Vec<Process>,
     /// Processes whose links are refused.
@@ -37,9 +37,9 @@ struct Retired {
     sealed: HashSet<String>,
 }
 
-impl Agreed {
+impl AgreedMembers {
     /// The slot of a retired process in `held`, and the filters of its replica so far.
-    pub(super) fn sealing(&mut self, node: &str, held: PeerSet) -> Option<(PeerSlot, &mut HashSet<String>)> {
+    pub(super) fn sealing_state(&mut self, node: &str, held: PeerSet) -> Option<(PeerSlot, &mut HashSet<String>)> {
         let retired = self.retired.iter_mut().find(|it| *it.peer.name == *node && held.contains(it.peer.slot))?;
         Some((retired.peer.slot, &mut retired.sealed))
     }
@@ -79,7 +79,7 @@ impl Core {
     pub(crate) fn retire(&self, peer: &Arc<Peer>) {
         self.hot.set_held(peer.slot, self.hot.up().contains(peer.slot));
         self.end_lease(peer);
-        peer.gone.cancel();
+        peer.removed.cancel();
         peer.fence.close_before(u64::MAX);
         self.agreed.lock().retired.push(Retired {
             peer: peer.clone(),
@@ -115,17 +115,17 @@ impl Core {
             Departure::Left => status.list = row(State::Leaving, true),
         }
         if departure != Departure::Fenced {
-            self.forget_answers(peer); // it can no longer acknowledge a message that misses a route
+            self.clear_route_acks(peer); // it can no longer acknowledge a message that misses a route
         }
         if status.down_since.is_none() && departure != Departure::Left {
             let has_stopped = departure != Departure::Fenced;
             tracing::warn!(peer = %peer.name, has_stopped, "a member is down");
-            self.parts.tally.add(brokerd_base::metrics::Metric::PeerDown, 1);
+            self.parts.counters.add(brokerd_base::metrics::Metric::PeerDown, 1);
         }
-        if let Ok(shown) = self.find_or_make(&peer.name, status.generation, status.address, now) {
-            let (gone_since, down_since) = (status.gone_since.or(Some(now)), status.down_since.or(Some(now)));
+        if let Ok(shown) = self.get_or_add_peer(&peer.name, status.generation, status.address, now) {
+            let (gone_since, down_since) = (status.unlinked_since.or(Some(now)), status.down_since.or(Some(now)));
             let down_since = down_since.filter(|_| departure != Departure::Left);
-            *shown.status.lock() = PeerStatus { gone_since, down_since, ..status };
+            *shown.status.lock() = PeerStatus { unlinked_since: gone_since, down_since, ..status };
         }
     }
 
@@ -134,7 +134,7 @@ impl Core {
         let mut in_doubt = Vec::new();
         let retired: Vec<Arc<Peer>> = self.agreed.lock().retired.iter().map(|retired| retired.peer.clone()).collect();
         for peer in retired.iter().filter(|peer| !self.is_member(peer)) {
-            in_doubt.extend(self.empty_queue(peer).into_iter().map(|outbound| (peer.name.clone(), outbound)));
+            in_doubt.extend(self.take_queue(peer).into_iter().map(|outbound| (peer.name.clone(), outbound)));
         }
         in_doubt
     }
@@ -146,7 +146,7 @@ impl Core {
         self.take_in_doubt().into_iter().map(|(_, outbound)| outbound).collect()
     }
 
-    fn empty_queue(&self, peer: &Peer) -> Vec<Outbound> {
+    fn take_queue(&self, peer: &Peer) -> Vec<Outbound> {
         let (left, is_relieved) = self.hot.with_queue(peer.slot, |queue| {
             self.hot.set_up(peer.slot, false);
             self.hot.set_held(peer.slot, false);
@@ -175,7 +175,7 @@ impl Core {
         let longest = self.lease + self.parts.settings.down_after + MARGIN;
         let (up, is_settled) = (self.hot.up(), self.hot.service() != Service::Paused);
         let released: Vec<Retired> = {
-            let Agreed { retired, offline, .. } = &mut *self.agreed.lock();
+            let AgreedMembers { retired, offline, .. } = &mut *self.agreed.lock();
             let is_over = |retired: &mut Retired| {
                 let is_needed =
                     up.contains(retired.peer.slot) || offline.iter().any(|node| **node == *retired.peer.name);
@@ -184,9 +184,9 @@ impl Core {
             retired.extract_if(.., is_over).collect()
         };
         for Retired { peer, .. } in released {
-            self.clear_rows(&peer);
-            self.hot.outlet(peer.slot).close();
-            self.forget_answers(&peer);
+            self.clear_routes(&peer);
+            self.hot.writer(peer.slot).close();
+            self.clear_route_acks(&peer);
         }
     }
 }

@@ -23,27 +23,27 @@ use proto::peer::refused::Reason;
 use tokio::sync::Notify;
 use tokio::time::Instant;
 
-use super::agreed::Agreed;
-use super::awake::Awake;
-use super::cut_off;
+use super::agreed::AgreedMembers;
 use super::handlers::Handlers;
+use super::partitions;
 use super::peer::Peer;
 use super::roster::Roster;
+use super::stalls::StallDetector;
 use crate::gossip::{Probes, PublishedState};
 use crate::links::identity::Identity;
+use crate::log_limit::LogLimit;
 use crate::messages::held::Orphans;
-use crate::messages::hot::{Hot, Tally};
+use crate::messages::hot::{HotState, SharedCounters};
 use crate::messages::partition_log::PartitionLog;
-use crate::messages::replica::Replica;
-use crate::quiet::Quiet;
-use crate::routes::asking::Asking;
+use crate::messages::replica::RetainedReplica;
 use crate::routes::barrier::Barrier;
-use crate::routes::lease::granted;
+use crate::routes::lease::grant_duration;
+use crate::routes::lease_poll::LeasePoll;
 use crate::routes::peer_index::PeerIndex;
 use crate::routes::{Head, Routes};
 
 #[derive(Clone, Debug)]
-pub(crate) struct Own {
+pub(crate) struct LocalState {
     pub(crate) generation: u64,
     pub(crate) address: SocketAddr,
     pub(crate) state: PublishedState,
@@ -57,9 +57,9 @@ pub(crate) struct Own {
     pub(crate) stops_soon: bool,
     /// The stopping node has no sessions and no delayed messages, so neither its peers nor a backup need it.
     pub(crate) is_empty: bool,
-    pub(crate) trouble: String,
+    pub(crate) error: String,
     /// Why this node must not serve clients: the cluster that it should join refuses it.
-    pub(crate) shut_out: Option<String>,
+    pub(crate) join_refusal: Option<String>,
     /// When this state began, in milliseconds since 1970.
     pub(crate) since: u64,
 }
@@ -74,7 +74,7 @@ pub(crate) struct Parts {
     pub(crate) clock: Arc<Clock>,
     pub(crate) index: Arc<Index>,
     pub(crate) mailboxes: Arc<dyn Mailboxes>,
-    pub(crate) tally: Tally,
+    pub(crate) counters: SharedCounters,
     /// Whether sessions of a failed node return on other nodes.
     pub(crate) sessions_move: bool,
     /// Whether the configuration asks for replicas.
@@ -93,16 +93,16 @@ pub(crate) struct Core {
     pub(crate) parts: Parts,
     pub(crate) routes: Routes,
     /// The retained messages of all nodes.
-    pub(crate) replica: Replica,
-    pub(crate) hot: Hot,
+    pub(crate) replica: RetainedReplica,
+    pub(crate) hot: HotState,
     /// The duration of the leases that this node grants.
     pub(crate) lease: Duration,
     pub(crate) barrier: Mutex<Barrier>,
-    pub(crate) barrier_moved: Notify,
+    pub(crate) barrier_changed: Notify,
     /// Wakes the task that asks for leases.
     pub(crate) link_opened: Notify,
-    pub(crate) awake: Awake,
-    pub(crate) own: Mutex<Own>,
+    pub(crate) stalls: StallDetector,
+    pub(crate) local: Mutex<LocalState>,
     pub(crate) peers: Mutex<BTreeMap<Arc<str>, Arc<Peer>>>,
     /// `None` unless each node stores its own sessions.
     pub(crate) roster: Mutex<Option<Roster>>,
@@ -110,7 +110,7 @@ pub(crate) struct Core {
     /// The live members, as this node lists them for its peers.
     pub(crate) list_tx: watch::Sender<Arc<Vec<MemberRow>>>,
     /// The latest generation of this node that a peer has seen, unless the current generation is later.
-    pub(crate) outlived_tx: watch::Sender<u64>,
+    pub(crate) superseded_tx: watch::Sender<u64>,
     pub(crate) handlers: RwLock<Handlers>,
     /// Dangling while this node has no gossip.
     pub(crate) probes: RwLock<Weak<Probes>>,
@@ -118,14 +118,14 @@ pub(crate) struct Core {
     pub(crate) orphans: Mutex<Orphans>,
     pub(crate) partition_log: PartitionLog,
     /// The seeds' last answer, with the reason if one refused this node. `None` before the first answer.
-    pub(crate) seeds_said: Mutex<Option<Result<(), Refusal>>>,
+    pub(crate) seed_response: Mutex<Option<Result<(), Refusal>>>,
     /// The address of a node with another secret, and when it last tried to connect.
-    pub(crate) stranger: Mutex<Option<(IpAddr, Instant)>>,
+    pub(crate) wrong_secret: Mutex<Option<(IpAddr, Instant)>>,
     /// Whether sessions outlive their node's process.
     pub(crate) sessions_survive: AtomicBool,
-    pub(crate) agreed: Mutex<Agreed>,
+    pub(crate) agreed: Mutex<AgreedMembers>,
     session: AtomicU64,
-    pub(super) said_full: Quiet,
+    pub(super) full_log: LogLimit,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -133,7 +133,7 @@ pub(crate) struct Refusal(pub(crate) Reason, pub(crate) String);
 
 /// A node that has introduced itself with an authenticated hello.
 #[derive(Clone, Debug)]
-pub(crate) struct Visitor {
+pub(crate) struct PeerHello {
     pub(crate) name: String,
     pub(crate) generation: u64,
     pub(crate) address: SocketAddr,
@@ -141,8 +141,8 @@ pub(crate) struct Visitor {
 }
 
 impl Core {
-    pub(crate) fn new(parts: Parts, replica: Replica, generation: u64, address: SocketAddr) -> Self {
-        let own = Own {
+    pub(crate) fn new(parts: Parts, replica: RetainedReplica, generation: u64, address: SocketAddr) -> Self {
+        let own = LocalState {
             generation,
             address,
             state: PublishedState::Joining,
@@ -151,37 +151,37 @@ impl Core {
             is_draining: false,
             stops_soon: false,
             is_empty: false,
-            trouble: String::new(),
-            shut_out: None,
+            error: String::new(),
+            join_refusal: None,
             since: wall_millis(),
         };
-        let lease = granted(parts.settings.subscribe_timeout, parts.settings.peer_timeout);
+        let lease = grant_duration(parts.settings.subscribe_timeout, parts.settings.peer_timeout);
         Self {
-            hot: Hot::new(Instant::now(), parts.settings.peer_queue),
+            hot: HotState::new(Instant::now(), parts.settings.peer_queue),
             barrier: Mutex::new(Barrier::new(parts.settings.subscribe_timeout, lease)),
             lease,
             parts,
             routes: Routes::new(),
             replica,
-            barrier_moved: Notify::new(),
+            barrier_changed: Notify::new(),
             link_opened: Notify::new(),
-            awake: Awake::default(),
-            own: Mutex::new(own),
+            stalls: StallDetector::default(),
+            local: Mutex::new(own),
             peers: Mutex::default(),
             roster: Mutex::default(),
             changed: Notify::new(),
             list_tx: watch::Sender::default(),
-            outlived_tx: watch::Sender::default(),
+            superseded_tx: watch::Sender::default(),
             handlers: RwLock::default(),
             probes: RwLock::default(),
             orphans: Mutex::default(),
             partition_log: PartitionLog::default(),
-            seeds_said: Mutex::default(),
-            stranger: Mutex::default(),
+            seed_response: Mutex::default(),
+            wrong_secret: Mutex::default(),
             sessions_survive: AtomicBool::new(false),
             agreed: Mutex::default(),
             session: AtomicU64::new(0),
-            said_full: Quiet::default(),
+            full_log: LogLimit::default(),
         }
     }
 
@@ -190,7 +190,7 @@ impl Core {
         self.parts.time.now()
     }
     pub(crate) fn generation(&self) -> u64 {
-        self.own.lock().generation
+        self.local.lock().generation
     }
     pub(crate) fn next_session(&self) -> u64 {
         self.session.fetch_add(1, Ordering::Relaxed) + 1
@@ -208,40 +208,40 @@ impl Core {
 
     /// The time since the last frame or datagram of a peer.
     pub(crate) fn silence(&self, peer: &Peer) -> Duration {
-        Duration::from_millis(self.time().0.saturating_sub(peer.heard.load(Ordering::Relaxed)))
+        Duration::from_millis(self.time().0.saturating_sub(peer.last_seen.load(Ordering::Relaxed)))
     }
 
     /// Records a sign of life and merges the peer's clock. Logs and ignores a clock too far ahead (cluster-traps 7).
-    pub(crate) fn hear(&self, peer: &Peer, stamp: u64) {
+    pub(crate) fn on_heard(&self, peer: &Peer, stamp: u64) {
         let now = self.time().0.max(1);
-        peer.heard.store(now, Ordering::Relaxed);
-        let awake = self.awake.time(now);
-        let silence = awake.saturating_sub(peer.heard_awake.swap(awake, Ordering::Relaxed));
+        peer.last_seen.store(now, Ordering::Relaxed);
+        let awake = self.stalls.running_time(now);
+        let silence = awake.saturating_sub(peer.last_seen_running.swap(awake, Ordering::Relaxed));
         if Duration::from_millis(silence) > self.parts.settings.claim_timeout / 2 {
-            self.note_missed_claims(peer);
+            self.record_silence(peer);
         }
         match self.parts.clock.hear(stamp) {
             Ok(()) => {
-                if peer.is_ahead.load(Ordering::Relaxed) && peer.is_ahead.swap(false, Ordering::Relaxed) {
-                    peer.status.lock().trouble.clear();
+                if peer.is_clock_ahead.load(Ordering::Relaxed) && peer.is_clock_ahead.swap(false, Ordering::Relaxed) {
+                    peer.status.lock().error.clear();
                 }
             }
             Err(error) => {
-                if !peer.is_ahead.swap(true, Ordering::Relaxed) {
+                if !peer.is_clock_ahead.swap(true, Ordering::Relaxed) {
                     tracing::error!(peer = %peer.name, "{error}");
-                    peer.status.lock().trouble = error.to_string();
+                    peer.status.lock().error = error.to_string();
                 }
             }
         }
     }
 
     pub(crate) fn refused_by(&self) -> Option<Refusal> {
-        self.seeds_said.lock().clone().and_then(Result::err)
+        self.seed_response.lock().clone().and_then(Result::err)
     }
 
     /// Fails if this node has left its cluster or is stopping.
-    pub(crate) fn takes_part(&self) -> Result<(), Refusal> {
-        let own = self.own.lock();
+    pub(crate) fn check_active(&self) -> Result<(), Refusal> {
+        let own = self.local.lock();
         let why = match (own.has_left, own.has_stopped) {
             (true, _) => "this node has left its cluster",
             (_, true) => "this node is stopping",
@@ -250,15 +250,15 @@ impl Core {
         Err(Refusal(Reason::Left, why.to_owned()))
     }
 
-    pub(crate) fn clear_rows(&self, peer: &Peer) {
-        cut_off::note_all_withdrawn(self, peer);
+    pub(crate) fn clear_routes(&self, peer: &Peer) {
+        partitions::record_all_withdrawn(self, peer);
         self.end_lease(peer);
         peer.remote.lock().reset();
         self.parts.index.clear_remote(peer.slot);
     }
 
     pub(crate) fn index_of(&self, peer: &Peer) -> PeerIndex<'_> {
-        PeerIndex { whole: &self.parts.index, peer: peer.slot }
+        PeerIndex { global: &self.parts.index, peer: peer.slot }
     }
 
     /// Ends the lease: this node is no longer in sync with the peer.
@@ -268,33 +268,33 @@ impl Core {
     }
 
     /// Forgets which routes a peer knows, so that no SUBACK waits for it.
-    pub(crate) fn forget_answers(&self, peer: &Peer) {
+    pub(crate) fn clear_route_acks(&self, peer: &Peer) {
         self.barrier.lock().peer(peer.slot).clear();
-        self.barrier_moved.notify_one();
+        self.barrier_changed.notify_one();
     }
 
     /// Fetches the retained messages that a peer did not send while it had no link to this node.
-    pub(crate) fn compare_soon(&self, peer: &Peer) {
+    pub(crate) fn schedule_retained_sync(&self, peer: &Peer) {
         peer.has_new_link.store(true, Ordering::Release);
         self.replica.wake.notify_one();
     }
 
-    pub(crate) fn linked(&self, peer: &Peer) {
+    pub(crate) fn on_link_up(&self, peer: &Peer) {
         let mut status = peer.status.lock();
-        status.linked();
-        self.parts.tally.add(Metric::LinkOpened, 1);
-        if !peer.is_ahead.load(Ordering::Relaxed) {
-            status.trouble.clear();
+        status.on_link_up();
+        self.parts.counters.add(Metric::LinkOpened, 1);
+        if !peer.is_clock_ahead.load(Ordering::Relaxed) {
+            status.error.clear();
         }
         let was_down = status.down_since.take().is_some();
         status.relinked_at = (status.was_synced || was_down).then(Instant::now);
         drop(status);
         if self.partition_log.is_on() {
-            self.partition_log.note_move(Instant::now()); // the peer withdraws the routes of sessions that have left it
+            self.partition_log.record_move(Instant::now()); // the peer withdraws the routes of sessions that have left it
         }
-        peer.asking.lock().due = Some(Instant::now());
+        peer.lease_poll.lock().due = Some(Instant::now());
         self.link_opened.notify_one();
-        self.compare_soon(peer);
+        self.schedule_retained_sync(peer);
         if was_down {
             self.hot.set_held(peer.slot, false);
             self.rejoin(peer);
@@ -308,25 +308,25 @@ impl Core {
 
     /// Handles a pair of links that has closed or could not be opened. `is_refused` means that nothing listens at the
     /// peer's address. `silence` is the time since its last frame.
-    pub(crate) fn unlinked(&self, peer: &Peer, trouble: String, is_refused: bool, silence: Duration, now: Instant) {
-        *peer.asking.lock() = Asking::default();
+    pub(crate) fn on_link_down(&self, peer: &Peer, trouble: String, is_refused: bool, silence: Duration, now: Instant) {
+        *peer.lease_poll.lock() = LeasePoll::default();
         self.end_lease(peer);
         peer.pending_requests.disconnect();
         let mut status = peer.status.lock();
-        if status.gone_since.is_none() {
-            status.gone_since = Some(now);
+        if status.unlinked_since.is_none() {
+            status.unlinked_since = Some(now);
             status.silent_since = now.checked_sub(silence).or(Some(now));
-            self.parts.tally.add(Metric::LinkLost, 1);
+            self.parts.counters.add(Metric::LinkLost, 1);
         }
         let has_stopped = status.has_stopped(&peer.name);
-        status.trouble = if has_stopped { "it was stopped".to_owned() } else { trouble };
+        status.error = if has_stopped { "it was stopped".to_owned() } else { trouble };
         status.refused_since = if is_refused { status.refused_since.or(Some(now)) } else { None };
         drop(status);
-        if cut_off::is_cut_off(self, peer) {
-            cut_off::start_log(self);
+        if partitions::is_partitioned(self, peer) {
+            partitions::start_log(self);
         }
         if is_refused && peer.has_hung_up.load(Ordering::Relaxed) {
-            self.forget_answers(peer); // its lease has ended with its process
+            self.clear_route_acks(peer); // its lease has ended with its process
         }
         self.changed.notify_one();
     }
@@ -339,14 +339,14 @@ impl Core {
             if status.generation != generation {
                 return false;
             }
-            status.newest = status.newest.max(head.version);
+            status.newest_version = status.newest_version.max(head.version);
         }
         let mut remote = peer.remote.lock();
         let applied = remote.head();
         if !remote.needs_snapshot(head, now, &self.index_of(peer)) {
             return false;
         }
-        remote.distrust();
+        remote.invalidate();
         drop(remote);
         self.end_lease(peer);
         tracing::warn!(peer = %peer.name, ?applied, theirs = ?head, "its routes here differ from its own: requesting \

@@ -3,14 +3,14 @@
 use std::sync::{Arc, Weak};
 
 use super::core::Core;
-use crate::Answer;
+use crate::RequestHandler;
 use crate::claims::Claims;
 
 #[derive(Clone, Default)]
 pub(crate) struct Handlers {
-    pub(crate) admin: Option<Arc<dyn Answer>>,
-    pub(crate) identities: Option<Arc<dyn Answer>>,
-    pub(crate) handoff: Option<Arc<dyn Answer>>,
+    pub(crate) admin: Option<Arc<dyn RequestHandler>>,
+    pub(crate) identities: Option<Arc<dyn RequestHandler>>,
+    pub(crate) handoff: Option<Arc<dyn RequestHandler>>,
     /// Weak, because the claims send requests through the core that holds these handlers.
     pub(crate) claims: Weak<Claims>,
     /// Weak, because the core holds these handlers.

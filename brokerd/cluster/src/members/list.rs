@@ -44,7 +44,7 @@ impl MemberList {
         self.row(node, generation).is_some()
     }
 
-    pub(crate) fn told(&self, node: &str, generation: u64) -> Option<State> {
+    pub(crate) fn state_of(&self, node: &str, generation: u64) -> Option<State> {
         State::try_from(self.row(node, generation)?.state).ok()
     }
 
@@ -91,7 +91,10 @@ mod tests {
     #[test]
     fn rows_are_found_by_node_and_generation() {
         let list = list(&[("c", 1, Up), ("a", 1, Joining), ("b", 2, Up)]);
-        assert_eq!((list.told("a", 1), list.told("b", 2), list.told("b", 1)), (Some(Joining), Some(Up), None));
+        assert_eq!(
+            (list.state_of("a", 1), list.state_of("b", 2), list.state_of("b", 1)),
+            (Some(Joining), Some(Up), None)
+        );
         assert!(list.has("c", 1) && !list.has("d", 1));
     }
 }

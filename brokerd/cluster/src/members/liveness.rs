@@ -14,7 +14,7 @@ use crate::gossip::PublishedState;
 
 /// What gossip reports about the known generation.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) enum Sight {
+pub(crate) enum GossipStatus {
     /// Nothing yet: the member is known from a link.
     #[default]
     Unseen,
@@ -24,15 +24,15 @@ pub(crate) enum Sight {
 
 /// Why there is no link to a member that answers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Objection {
+pub(crate) struct LinkRefusal {
     pub(crate) reason: Reason,
     /// Whether the member refuses this node. Otherwise this node refuses the member.
-    pub(crate) is_theirs: bool,
+    pub(crate) is_remote: bool,
 }
 
-impl Objection {
+impl LinkRefusal {
     /// Whether an operator must act to resolve this. The other reasons are transient.
-    pub(crate) const fn lasts(&self) -> bool {
+    pub(crate) const fn is_permanent(&self) -> bool {
         use Reason::{Clock, Cluster, Full, Namesake, Protocol, SameName, Secret};
         matches!(self.reason, Clock | Cluster | Full | Namesake | Protocol | SameName | Secret)
     }
@@ -44,12 +44,12 @@ pub(crate) struct PeerStatus {
     pub(crate) address: SocketAddr,
     pub(crate) version: String,
     pub(crate) secrets: String,
-    pub(crate) sight: Sight,
+    pub(crate) gossip: GossipStatus,
     pub(crate) published: Option<PublishedState>,
     /// Whether a hello of this generation was exchanged, in either direction.
-    pub(crate) is_proven: bool,
+    pub(crate) is_authenticated: bool,
     /// Since when the pair of links is missing. `None` while it is open.
-    pub(crate) gone_since: Option<Instant>,
+    pub(crate) unlinked_since: Option<Instant>,
     /// When the last frame arrived before that, or a little later.
     pub(crate) silent_since: Option<Instant>,
     /// Since when its address refuses connections, because nothing listens. `None` after any other result.
@@ -58,16 +58,16 @@ pub(crate) struct PeerStatus {
     /// When its links last returned after a failure.
     pub(crate) relinked_at: Option<Instant>,
     pub(crate) was_synced: bool,
-    pub(crate) newest: u64,
+    pub(crate) newest_version: u64,
     /// The members that it lists, including itself.
     pub(crate) list: MemberList,
-    pub(crate) trouble: String,
+    pub(crate) error: String,
     /// The address of another node with this name, and the time of its last refusal.
-    pub(crate) namesake: Option<(SocketAddr, Instant)>,
+    pub(crate) name_conflict: Option<(SocketAddr, Instant)>,
     /// Why the member refuses this node, if it has a link to another node with this node's name.
-    pub(crate) disowns: Option<String>,
+    pub(crate) name_refusal: Option<String>,
     /// Why the last attempt to connect failed, if the member answered.
-    pub(crate) objection: Option<Objection>,
+    pub(crate) refusal: Option<LinkRefusal>,
     /// The last reported state, and its start in milliseconds since 1970.
     pub(crate) reported: (MemberState, u64),
 }
@@ -79,42 +79,42 @@ impl PeerStatus {
             address,
             version: String::new(),
             secrets: String::new(),
-            sight: Sight::Unseen,
+            gossip: GossipStatus::Unseen,
             published: None,
-            is_proven: false,
-            gone_since: Some(now),
+            is_authenticated: false,
+            unlinked_since: Some(now),
             silent_since: Some(now),
             refused_since: None,
             down_since: None,
             relinked_at: None,
             was_synced: false,
-            newest: 0,
+            newest_version: 0,
             list: MemberList::default(),
-            trouble: String::new(),
-            namesake: None,
-            disowns: None,
-            objection: None,
+            error: String::new(),
+            name_conflict: None,
+            name_refusal: None,
+            refusal: None,
             reported: (MemberState::Joining, 0),
         }
     }
 
     /// Applies the verdict of gossip. Its failure detector reports a member as dead until it has had two heartbeats. A
     /// member that was never seen alive is therefore not dead, although `down_after` still applies.
-    pub(crate) fn see(&mut self, is_alive: bool) {
+    pub(crate) fn apply_gossip(&mut self, is_alive: bool) {
         if is_alive {
-            self.sight = Sight::Alive;
-        } else if self.sight == Sight::Alive {
-            self.sight = Sight::Dead;
+            self.gossip = GossipStatus::Alive;
+        } else if self.gossip == GossipStatus::Alive {
+            self.gossip = GossipStatus::Dead;
         }
     }
 
     /// Records that both links are open. Gossip may report an old death for some seconds. If the links close again in
     /// that time, the member must not count as down at once.
-    pub(crate) fn linked(&mut self) {
-        (self.gone_since, self.silent_since, self.refused_since) = (None, None, None);
-        (self.disowns, self.objection) = (None, None);
-        if self.sight == Sight::Dead {
-            self.sight = Sight::Unseen;
+    pub(crate) fn on_link_up(&mut self) {
+        (self.unlinked_since, self.silent_since, self.refused_since) = (None, None, None);
+        (self.name_refusal, self.refusal) = (None, None);
+        if self.gossip == GossipStatus::Dead {
+            self.gossip = GossipStatus::Unseen;
         }
     }
 
@@ -125,59 +125,59 @@ impl PeerStatus {
     pub(crate) fn is_lost(&self, now: Instant, refused_after: Duration, down_after: Duration) -> bool {
         let is_over =
             |since: Option<Instant>, most| since.is_some_and(|since| now.saturating_duration_since(since) >= most);
-        self.gone_since.is_some()
-            && (self.sight == Sight::Dead
+        self.unlinked_since.is_some()
+            && (self.gossip == GossipStatus::Dead
                 || is_over(self.refused_since, refused_after)
                 || is_over(self.silent_since, down_after))
     }
 
     /// Whether the process has ended, as far as its kernel can tell. It may be starting again.
     pub(crate) const fn has_ended(&self) -> bool {
-        self.gone_since.is_some() && self.refused_since.is_some()
+        self.unlinked_since.is_some() && self.refused_since.is_some()
     }
 
     /// Whether the member has lost its links without announcing that it stops or leaves.
-    pub(crate) fn is_cut_off(&self, name: &str) -> bool {
-        self.gone_since.is_some() && self.was_synced && !self.has_stopped(name) && !self.is_leaving(name)
+    pub(crate) fn is_partitioned(&self, name: &str) -> bool {
+        self.unlinked_since.is_some() && self.was_synced && !self.has_stopped(name) && !self.is_leaving(name)
     }
 
     /// Whether a node with this generation and address is a different node of the same name. A restarted member is not:
     /// it has the same address, or appears after the old process has stopped, refuses connections, or has had no links
     /// for `patience`.
-    pub(crate) fn is_apart_from(
+    pub(crate) fn is_name_conflict(
         &self,
         name: &str,
         (generation, address): (u64, SocketAddr),
         now: Instant,
         patience: Duration,
     ) -> bool {
-        let is_there = match self.gone_since {
+        let is_there = match self.unlinked_since {
             None => true,
             Some(since) => {
-                self.is_proven && self.refused_since.is_none() && now.saturating_duration_since(since) < patience
+                self.is_authenticated && self.refused_since.is_none() && now.saturating_duration_since(since) < patience
             }
         };
         let is_over = self.is_leaving(name) || self.has_stopped(name);
         is_there && !is_over && generation != self.generation && address != self.address
     }
 
-    pub(crate) fn answers(&self) -> bool {
-        self.objection.is_some() || self.refused_since.is_some()
+    pub(crate) fn is_reachable(&self) -> bool {
+        self.refusal.is_some() || self.refused_since.is_some()
     }
 
     /// Whether its process may be alive. It answers, or gossip hears it and its address does not refuse connections.
-    pub(crate) fn may_live(&self) -> bool {
-        self.objection.is_some() || (self.sight == Sight::Alive && self.refused_since.is_none())
+    pub(crate) fn may_be_alive(&self) -> bool {
+        self.refusal.is_some() || (self.gossip == GossipStatus::Alive && self.refused_since.is_none())
     }
 
     pub(crate) fn is_leaving(&self, name: &str) -> bool {
-        let told = self.told(name, self.generation);
+        let told = self.listed_state(name, self.generation);
         self.published == Some(PublishedState::Leaving) || told == Some(Told::Leaving)
     }
 
     /// Whether the member has announced an orderly stop. This generation sends nothing more.
     pub(crate) fn has_stopped(&self, name: &str) -> bool {
-        self.told(name, self.generation) == Some(Told::Stopped)
+        self.listed_state(name, self.generation) == Some(Told::Stopped)
     }
 
     /// The member's own row in its list.
@@ -186,12 +186,12 @@ impl PeerStatus {
     }
 
     /// The state of a node and generation in the member's list.
-    pub(crate) fn told(&self, name: &str, generation: u64) -> Option<Told> {
-        self.list.told(name, generation)
+    pub(crate) fn listed_state(&self, name: &str, generation: u64) -> Option<Told> {
+        self.list.state_of(name, generation)
     }
 
     pub(crate) fn state(&self, name: &str) -> MemberState {
-        let says_ready = match self.told(name, self.generation) {
+        let says_ready = match self.listed_state(name, self.generation) {
             Some(told) => told == Told::Up,
             None => self.published.is_none_or(|published| published == PublishedState::Ready),
         };
@@ -199,7 +199,7 @@ impl PeerStatus {
             MemberState::Down
         } else if self.is_leaving(name) {
             MemberState::Leaving
-        } else if self.is_proven && self.was_synced && says_ready {
+        } else if self.is_authenticated && self.was_synced && says_ready {
             MemberState::Up
         } else {
             MemberState::Joining
@@ -221,7 +221,7 @@ mod tests {
 
     fn status(now: Instant) -> PeerStatus {
         let mut status = PeerStatus::new(1, SocketAddr::from(([127, 0, 0, 1], 1)), now);
-        status.is_proven = true;
+        status.is_authenticated = true;
         status.was_synced = true;
         status
     }
@@ -232,50 +232,50 @@ mod tests {
         let mut peer = status(now);
         assert!(!is_lost(&peer, now + REFUSED_AFTER), "gone for a moment");
         assert!(is_lost(&peer, now + DOWN_AFTER), "gone for long, whatever gossip says");
-        peer.gone_since = Some(now + REFUSED_AFTER);
+        peer.unlinked_since = Some(now + REFUSED_AFTER);
         assert!(is_lost(&peer, now + DOWN_AFTER), "the last sign of life counts, not the end of the links");
         peer.refused_since = Some(now);
         assert!(!is_lost(&peer, now + REFUSED_AFTER / 2), "it may be starting again");
         assert!(is_lost(&peer, now + REFUSED_AFTER), "nobody listens there");
         peer.refused_since = None;
-        peer.sight = Sight::Dead;
+        peer.gossip = GossipStatus::Dead;
         assert!(is_lost(&peer, now), "gone and dead");
-        peer.gone_since = None;
+        peer.unlinked_since = None;
         peer.refused_since = Some(now);
         assert!(!is_lost(&peer, now + DOWN_AFTER * 9), "gossip is wrong: its streams are there");
     }
 
     #[test]
-    fn who_was_never_seen_alive_has_not_died() {
+    fn member_never_seen_alive_is_not_dead() {
         let now = Instant::now();
         let mut peer = status(now);
-        peer.see(false);
+        peer.apply_gossip(false);
         assert!(!is_lost(&peer, now), "it is new to the detector");
         assert!(is_lost(&peer, now + DOWN_AFTER));
-        peer.see(true);
+        peer.apply_gossip(true);
         assert!(!is_lost(&peer, now));
-        peer.see(false);
+        peer.apply_gossip(false);
         assert!(is_lost(&peer, now));
     }
 
     #[test]
-    fn what_gossip_said_before_the_streams_were_back_counts_no_more() {
+    fn relink_resets_gossip_verdict() {
         let now = Instant::now();
         let mut peer = status(now);
-        peer.see(true);
-        peer.see(false);
+        peer.apply_gossip(true);
+        peer.apply_gossip(false);
         assert!(is_lost(&peer, now));
-        peer.linked();
-        peer.see(false); // the detector has not heard from it twice yet
-        peer.gone_since = Some(now);
+        peer.on_link_up();
+        peer.apply_gossip(false); // the detector has not heard from it twice yet
+        peer.unlinked_since = Some(now);
         assert!(!is_lost(&peer, now), "closed for a moment");
-        peer.see(true);
-        peer.see(false);
+        peer.apply_gossip(true);
+        peer.apply_gossip(false);
         assert!(is_lost(&peer, now));
     }
 
     #[test]
-    fn a_member_is_up_once_in_sync_and_once_it_says_so_itself() {
+    fn member_is_up_when_synced_and_ready() {
         let mut peer = status(Instant::now());
         peer.published = Some(PublishedState::Joining);
         assert_eq!(peer.state("b"), MemberState::Joining);

@@ -1,16 +1,16 @@
 //! The members of the cluster as this node sees them, and state shared by its tasks. Performs no I/O.
 
+mod admission;
 pub(super) mod agreed;
-pub(super) mod awake;
 pub(super) mod core;
-pub(super) mod cut_off;
+mod departure;
 mod grace;
 pub(super) mod handlers;
 pub(super) mod list;
 pub(super) mod liveness;
-mod meeting;
-mod parting;
+pub(super) mod partitions;
 pub(super) mod peer;
 pub(super) mod ready;
 pub(super) mod roster;
 mod sealed;
+pub(super) mod stalls;

@@ -12,12 +12,12 @@ use tokio_util::sync::CancellationToken;
 
 use super::liveness::PeerStatus;
 use super::roster::Role;
-use crate::links::asks::PendingRequests;
 use crate::links::fence::Fence;
-use crate::messages::received::Received;
-use crate::routes::asking::Asking;
+use crate::links::requests::PendingRequests;
+use crate::messages::received::ReceivedFrames;
 use crate::routes::lease::Lease;
-use crate::routes::remote::Remote;
+use crate::routes::lease_poll::LeasePoll;
+use crate::routes::remote::RemoteRoutes;
 
 #[derive(Debug)]
 pub(crate) struct Peer {
@@ -26,16 +26,16 @@ pub(crate) struct Peer {
     pub(crate) status: Mutex<PeerStatus>,
     /// Unlike its status, this outlasts a restart of the peer.
     pub(crate) role: Mutex<Role>,
-    pub(crate) remote: Mutex<Remote>,
+    pub(crate) remote: Mutex<RemoteRoutes>,
     /// Until when this node may assume that `remote` is complete.
     pub(crate) lease: Mutex<Lease>,
-    pub(crate) asking: Mutex<Asking>,
+    pub(crate) lease_poll: Mutex<LeasePoll>,
     /// Message frames received from the peer.
-    pub(crate) received: Mutex<Received>,
+    pub(crate) received: Mutex<ReceivedFrames>,
     pub(crate) pending_requests: PendingRequests,
     pub(crate) fence: Fence,
     /// Signals that frames of the peer were processed. Wakes the task that acknowledges them.
-    pub(crate) carried_out: Notify,
+    pub(crate) processed: Notify,
     /// Routes of the peer were applied. Wakes the task that acknowledges them.
     pub(crate) rows_applied: Notify,
     pub(crate) redial: Notify,
@@ -44,30 +44,30 @@ pub(crate) struct Peer {
     /// Whether the peer itself has closed the last control link that it dialed. A network partition does not do that.
     pub(crate) has_hung_up: AtomicBool,
     /// Ends the pair of links that this node dialed. Each pair has a new token.
-    pub(crate) pair: Mutex<CancellationToken>,
+    pub(crate) links_token: Mutex<CancellationToken>,
     /// When the last frame or datagram of the peer arrived, on the clock for message expiry. 0 means never.
-    pub(crate) heard: AtomicU64,
+    pub(crate) last_seen: AtomicU64,
     /// Like `last_seen`, on the clock that excludes the stalls of this node.
-    pub(crate) heard_awake: AtomicU64,
-    pub(crate) is_ahead: AtomicBool,
+    pub(crate) last_seen_running: AtomicU64,
+    pub(crate) is_clock_ahead: AtomicBool,
     /// Whether this node has fetched all retained messages of the peer's current generation.
-    pub(crate) is_compared: AtomicBool,
+    pub(crate) is_retained_synced: AtomicBool,
     /// Whether a new link waits for a comparison of retained messages.
     pub(crate) has_new_link: AtomicBool,
     pub(crate) is_dialed: AtomicBool,
     /// Whether the peer answers lease requests in datagrams.
-    pub(crate) takes_probes: AtomicBool,
+    pub(crate) accepts_probes: AtomicBool,
     /// Whether the peer has restarted with a shared store. Sessions of its previous process may be moving to nodes that
     /// have no routes for them yet. Until they have moved, this node floods the peer and also forwards its messages to
     /// the new owners.
-    pub(crate) is_returned: AtomicBool,
+    pub(crate) has_restarted: AtomicBool,
     /// Ends the dialing task, because the member has left or is forgotten.
-    pub(crate) gone: CancellationToken,
+    pub(crate) removed: CancellationToken,
 }
 
 impl Peer {
     /// Requests the changes since the applied version, or a snapshot.
-    pub(crate) fn pull(&self, snapshot: bool) -> Body {
+    pub(crate) fn pull_request(&self, snapshot: bool) -> Body {
         let generation = self.status.lock().generation;
         let applied = self.remote.lock().applied();
         Body::Pull(Pull { generation, version: applied.unwrap_or(0), snapshot: snapshot || applied.is_none() })
@@ -81,25 +81,25 @@ impl Peer {
             role: Mutex::default(),
             remote: Mutex::default(),
             lease: Mutex::default(),
-            asking: Mutex::default(),
+            lease_poll: Mutex::default(),
             received: Mutex::default(),
             pending_requests: PendingRequests::default(),
             fence: Fence::default(),
-            carried_out: Notify::new(),
+            processed: Notify::new(),
             rows_applied: Notify::new(),
             redial: Notify::new(),
             fell_silent: Notify::new(),
             has_hung_up: AtomicBool::new(false),
-            pair: Mutex::default(),
-            heard: AtomicU64::new(0),
-            is_ahead: AtomicBool::new(false),
-            is_compared: AtomicBool::new(false),
-            heard_awake: AtomicU64::new(0),
+            links_token: Mutex::default(),
+            last_seen: AtomicU64::new(0),
+            is_clock_ahead: AtomicBool::new(false),
+            is_retained_synced: AtomicBool::new(false),
+            last_seen_running: AtomicU64::new(0),
             has_new_link: AtomicBool::new(false),
             is_dialed: AtomicBool::new(false),
-            takes_probes: AtomicBool::new(false),
-            is_returned: AtomicBool::new(false),
-            gone: CancellationToken::new(),
+            accepts_probes: AtomicBool::new(false),
+            has_restarted: AtomicBool::new(false),
+            removed: CancellationToken::new(),
         }
     }
 }

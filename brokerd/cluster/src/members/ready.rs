@@ -9,7 +9,7 @@ use platform::hash::{HashMap, HashSet};
 use super::list::MemberList;
 
 #[derive(Clone, Debug)]
-pub(crate) struct PeerSight {
+pub(crate) struct PeerSummary {
     pub(crate) name: Arc<str>,
     /// Whether its routes are complete here and its links are open.
     pub(crate) in_sync: bool,
@@ -17,7 +17,7 @@ pub(crate) struct PeerSight {
 }
 
 /// The members that this node is not in sync with, or that do not list it. `None` if no other member is known.
-pub(crate) fn missing(me: (&str, u64), peers: &[PeerSight]) -> Option<BTreeSet<String>> {
+pub(crate) fn missing_members(me: (&str, u64), peers: &[PeerSummary]) -> Option<BTreeSet<String>> {
     if peers.is_empty() {
         return None;
     }
@@ -44,12 +44,12 @@ mod tests {
     use super::super::list::list;
     use super::*;
 
-    fn peer(name: &str, in_sync: bool, rows: &[(&str, u64)]) -> PeerSight {
+    fn peer(name: &str, in_sync: bool, rows: &[(&str, u64)]) -> PeerSummary {
         let rows: Vec<_> = rows.iter().map(|(node, generation)| (*node, *generation, Up)).collect();
-        PeerSight { name: name.into(), in_sync, list: list(&rows) }
+        PeerSummary { name: name.into(), in_sync, list: list(&rows) }
     }
-    fn missing_of(peers: &[PeerSight]) -> Option<Vec<String>> {
-        missing(("me", 2), peers).map(|names| names.into_iter().collect())
+    fn missing_of(peers: &[PeerSummary]) -> Option<Vec<String>> {
+        missing_members(("me", 2), peers).map(|names| names.into_iter().collect())
     }
 
     #[test]

@@ -24,7 +24,7 @@ pub(crate) enum Role {
     #[default]
     Empty,
     /// The peer may have sessions.
-    Counted,
+    HasSessions,
 }
 
 #[derive(Debug)]
@@ -43,8 +43,8 @@ impl Roster {
 }
 
 impl Peer {
-    pub(crate) fn is_counted(&self) -> bool {
-        *self.role.lock() == Role::Counted
+    pub(crate) fn has_sessions(&self) -> bool {
+        *self.role.lock() == Role::HasSessions
     }
 
     /// Records that the peer has no sessions to wait for.
@@ -59,28 +59,28 @@ impl Core {
     }
 
     /// Updates the roster from the states of the peers.
-    pub(crate) fn review_roster(&self) {
+    pub(crate) fn update_roster(&self) {
         let Some(mut awaited) = self.roster.lock().as_ref().map(|roster| roster.awaited.clone()) else { return };
         let peers = self.all_peers();
         for peer in &peers {
             let (state, is_linked, is_empty) = {
                 let status = peer.status.lock();
                 let is_empty = status.list.has_stopped_empty(&peer.name, status.generation);
-                (status.state(&peer.name), status.gone_since.is_none(), is_empty)
+                (status.state(&peer.name), status.unlinked_since.is_none(), is_empty)
             };
             if is_empty || state == MemberState::Leaving {
                 awaited.remove(&*peer.name);
                 peer.release();
             } else if is_linked && (awaited.remove(&*peer.name).is_some() || state == MemberState::Up) {
-                *peer.role.lock() = Role::Counted;
+                *peer.role.lock() = Role::HasSessions;
             }
         }
         awaited.retain(|name, _| !is_accounted_for(name, &peers));
-        let is_missing = |peer: &&Arc<Peer>| peer.is_counted() && peer.status.lock().down_since.is_some();
+        let is_missing = |peer: &&Arc<Peer>| peer.has_sessions() && peer.status.lock().down_since.is_some();
         for peer in peers.iter().filter(is_missing).filter(|peer| is_accounted_for(&peer.name, &peers)) {
             self.release_accounted(peer);
         }
-        let counted = peers.iter().filter(|peer| peer.is_counted());
+        let counted = peers.iter().filter(|peer| peer.has_sessions());
         let mut members = awaited.clone();
         members.extend(counted.map(|peer| (peer.name.to_string(), peer.status.lock().address)));
         let members: Members = members.into_iter().collect();
@@ -92,7 +92,7 @@ impl Core {
 
     fn release_accounted(&self, peer: &Arc<Peer>) {
         peer.release();
-        if self.hot.unmet().contains(peer.slot) {
+        if self.hot.unknown().contains(peer.slot) {
             self.forget(peer);
         }
     }
@@ -102,13 +102,13 @@ impl Core {
     pub(crate) fn stop_awaiting(&self, now: Instant) {
         let awaited = self.roster.lock().as_ref().map(|roster| roster.awaited.clone());
         for (name, address) in awaited.filter(|_| !self.is_replicated()).unwrap_or_default() {
-            let Ok(peer) = self.find_or_make(&name, 0, address, now) else { continue };
-            *peer.role.lock() = Role::Counted;
+            let Ok(peer) = self.get_or_add_peer(&name, 0, address, now) else { continue };
+            *peer.role.lock() = Role::HasSessions;
             if !self.hot.up().contains(peer.slot) {
                 tracing::warn!(peer = name, %address, "a former member has not answered: keeping all messages for it");
                 peer.status.lock().down_since.get_or_insert(now);
-                self.part(&peer);
-                self.hot.set_unmet(peer.slot);
+                self.set_away(&peer);
+                self.hot.set_unknown(peer.slot);
             }
         }
         if let Some(roster) = &mut *self.roster.lock() {
@@ -119,9 +119,9 @@ impl Core {
 
 /// Whether a peer confirms that a node is gone: the peer misses no node with sessions, and does not list this one.
 fn is_accounted_for(name: &str, peers: &[Arc<Peer>]) -> bool {
-    peers.iter().filter(|peer| peer.is_counted()).any(|peer| {
+    peers.iter().filter(|peer| peer.has_sessions()).any(|peer| {
         let status = peer.status.lock();
         let misses_nobody = status.own_row(&peer.name).is_some_and(|row| !row.misses_member);
-        status.gone_since.is_none() && misses_nobody && status.list.names().all(|listed| listed != name)
+        status.unlinked_since.is_none() && misses_nobody && status.list.names().all(|listed| listed != name)
     })
 }

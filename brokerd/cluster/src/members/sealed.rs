@@ -1,7 +1,7 @@
 //! The routes and the queue of a fenced node while its replica is imported. Only messages for the sessions in that
 //! replica wait for the import.
 
-use brokerd_base::router::{Index, Matches, Outbound, Outcome, PeerSlot, Weight, is_of_full_queues};
+use brokerd_base::router::{Index, Matches, Outbound, Outcome, PeerSlot, Weight, is_full_queue_filter};
 use mqtt::Qos;
 use mqtt::message::SharedMessage;
 
@@ -16,20 +16,23 @@ impl Core {
     /// Adds a page of the replica's filters to the routes of `node`. That node may have confirmed subscriptions whose
     /// routes never arrived here. Pages may be repeated.
     pub(crate) fn seal_routes(&self, node: &str, mut filters: Vec<String>, is_last: bool) {
-        let slot = self.agreed.lock().sealing(node, self.hot.held()).map(|(slot, _)| slot);
+        let slot = self.agreed.lock().sealing_state(node, self.hot.held()).map(|(slot, _)| slot);
         let Some(slot) = slot.filter(|slot| !self.hot.sealed().contains(*slot)) else { return };
-        let index = PeerIndex { whole: &self.parts.index, peer: slot };
-        filters.retain(|filter| mqtt::topic::valid_filter(filter) && !is_of_full_queues(filter));
+        let index = PeerIndex { global: &self.parts.index, peer: slot };
+        filters.retain(|filter| mqtt::topic::valid_filter(filter) && !is_full_queue_filter(filter));
         filters.iter().for_each(|filter| index.set(filter, Some(OFFLINE_MEMBER)));
         filters.retain(|filter| index.fingerprint(filter).is_none());
-        let sealed = self.agreed.lock().sealing(node, self.hot.held()).and_then(|(_, sealed)| {
+        let sealed = self.agreed.lock().sealing_state(node, self.hot.held()).and_then(|(_, sealed)| {
             sealed.extend(filters);
             is_last.then(|| std::mem::take(sealed))
         });
         let Some(sealed) = sealed else { return };
         // Clean sessions have ended with their node. One subscription to `#` would hold up every publisher.
-        let texts = index.whole.remote_texts(slot);
-        texts.iter().filter(|it| !sealed.contains(&***it) && !is_of_full_queues(it)).for_each(|it| index.set(it, None));
+        let texts = index.global.remote_texts(slot);
+        texts
+            .iter()
+            .filter(|it| !sealed.contains(&***it) && !is_full_queue_filter(it))
+            .for_each(|it| index.set(it, None));
         self.release_unmatched(slot);
         self.hot.set_sealed(slot);
     }
@@ -56,7 +59,7 @@ impl Core {
             queued.into_iter().partition(|one| is_needed(&self.parts.index, slot, one));
         self.hot.with_queue(slot, |queue| queue.push(&mut held));
         let settled = others.iter().filter_map(|one| Some((one.ticket?, Outcome::Done))).collect();
-        self.give_back(Released { settled, ..Released::default() });
+        self.settle_released(Released { settled, ..Released::default() });
         self.parts.mailboxes.uncongested();
     }
 }

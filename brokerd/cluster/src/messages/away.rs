@@ -10,8 +10,8 @@ use super::queue::{Queue, Released, cost};
 
 impl Queue {
     /// Switches to offline mode: publishers stop waiting. The peer's messages for shared groups go to other members.
-    pub(crate) fn part(&mut self, limit: usize) -> Released {
-        self.away = Some(limit);
+    pub(crate) fn set_away(&mut self, limit: usize) -> Released {
+        self.away_limit = Some(limit);
         let mut released = Released::default();
         for sent in self.sent.iter_mut().filter(|sent| !sent.is_done) {
             // The peer may have delivered a sent message to a group member. QoS 2 allows no duplicate for another.
@@ -23,13 +23,13 @@ impl Queue {
         while self.sent.pop_front_if(|sent| sent.is_done).is_some() {}
         self.bytes = self.sent.iter().filter(|sent| !sent.is_done).map(|sent| sent.bytes).sum();
         let mut waiting = std::mem::take(&mut self.waiting).into();
-        self.keep(&mut waiting, &mut released);
+        self.push_away(&mut waiting, &mut released);
         released
     }
 
     /// Queues messages for a peer that is down, and returns how many it keeps. All are lost if it is not expected back.
-    pub(crate) fn keep(&mut self, batch: &mut Vec<Outbound>, released: &mut Released) -> u64 {
-        let Some(limit) = self.away else {
+    pub(crate) fn push_away(&mut self, batch: &mut Vec<Outbound>, released: &mut Released) -> u64 {
+        let Some(limit) = self.away_limit else {
             batch.drain(..).for_each(|outbound| released.add(outbound, Qos::ExactlyOnce));
             return 0;
         };
@@ -48,9 +48,9 @@ impl Queue {
 
     /// The unacknowledged messages that were queued while the peer was down, or sent while other nodes may have its
     /// sessions.
-    pub(crate) fn of_away(&self) -> impl Iterator<Item = &Outbound> {
-        let is_all = self.away.is_some();
-        let last = self.kept.max(self.doubted);
+    pub(crate) fn backlog(&self) -> impl Iterator<Item = &Outbound> {
+        let is_all = self.away_limit.is_some();
+        let last = self.backlog_to.max(self.in_doubt_to);
         let sent = self.sent.iter().filter(move |sent| !sent.is_done && (is_all || sent.from < last));
         let kept = usize::try_from(last.saturating_sub(self.framed)).unwrap_or(usize::MAX);
         let waiting = self.waiting.iter().take(if is_all { usize::MAX } else { kept });
@@ -62,9 +62,9 @@ impl Queue {
     }
 
     /// Ends offline mode. The peer has to acknowledge the messages that were queued meanwhile.
-    pub(crate) fn come_back(&mut self) {
-        if self.away.take().is_some() {
-            self.kept = self.mark();
+    pub(crate) fn end_away(&mut self) {
+        if self.away_limit.take().is_some() {
+            self.backlog_to = self.position();
         }
     }
 }
@@ -107,7 +107,7 @@ mod tests {
     }
 
     /// The messages of all frames, and whether each frame is to be acknowledged.
-    fn rest(queue: &mut Queue) -> Vec<(u64, bool)> {
+    fn drain_frames(queue: &mut Queue) -> Vec<(u64, bool)> {
         let frames = std::iter::from_fn(|| queue.next());
         frames
             .flat_map(|frame| frame.messages.into_iter().map(move |one| (one.message.id.sequence, frame.ack)))
@@ -120,61 +120,61 @@ mod tests {
         queue.push(&mut vec![outbound(1, Qos::AtLeastOnce)]);
         queue.next().unwrap();
         queue.push(&mut vec![outbound(2, Qos::ExactlyOnce), outbound(3, Qos::AtMostOnce)]);
-        assert_eq!(tokens(&queue.part(1 << 20)), [1, 2, 3], "nobody waits");
+        assert_eq!(tokens(&queue.set_away(1 << 20)), [1, 2, 3], "nobody waits");
         let mut released = Released::default();
-        queue.keep(&mut vec![outbound(4, Qos::AtLeastOnce), outbound(5, Qos::AtMostOnce)], &mut released);
+        queue.push_away(&mut vec![outbound(4, Qos::AtLeastOnce), outbound(5, Qos::AtMostOnce)], &mut released);
         assert_eq!((tokens(&released), released.lost), (vec![4, 5], 0));
-        queue.come_back();
+        queue.end_away();
         queue.resume(0);
-        assert_eq!(rest(&mut queue), [(1, true), (2, true), (4, true)]);
-        queue.acked(&ForwardAck { up_to: queue.number, ..ForwardAck::default() });
+        assert_eq!(drain_frames(&mut queue), [(1, true), (2, true), (4, true)]);
+        queue.on_ack(&ForwardAck { up_to: queue.number, ..ForwardAck::default() });
         assert!(queue.is_empty());
         let silent = |token| vec![Outbound { ticket: None, ..outbound(token, Qos::AtLeastOnce) }];
         let mut later = Vec::new();
         for token in 6..9 {
             queue.push(&mut silent(token));
-            later.extend(rest(&mut queue));
+            later.extend(drain_frames(&mut queue));
         }
         assert_eq!(later.last(), Some(&(8, false)), "nobody waits for it any more");
     }
 
     /// A session that moves meanwhile gets the messages from this queue, because its new node is not known yet.
     #[test]
-    fn messages_for_a_doubted_peer_count_as_kept() {
+    fn in_doubt_messages_count_as_backlog() {
         let mut queue = Queue::new(1 << 20);
-        queue.doubt(true);
+        queue.set_in_doubt(true);
         queue.push(&mut vec![outbound(1, Qos::AtLeastOnce)]);
-        assert_eq!(queue.of_away().count(), 1);
+        assert_eq!(queue.backlog().count(), 1);
         let number = queue.next().unwrap().number;
-        assert_eq!(queue.of_away().count(), 1);
-        queue.doubt(false);
+        assert_eq!(queue.backlog().count(), 1);
+        queue.set_in_doubt(false);
         queue.push(&mut vec![outbound(2, Qos::AtLeastOnce)]);
-        assert_eq!(queue.of_away().count(), 1, "the second one is for the peer alone");
-        queue.acked(&ForwardAck { up_to: number, ..ForwardAck::default() });
-        assert_eq!(queue.of_away().count(), 0);
+        assert_eq!(queue.backlog().count(), 1, "the second one is for the peer alone");
+        queue.on_ack(&ForwardAck { up_to: number, ..ForwardAck::default() });
+        assert_eq!(queue.backlog().count(), 0);
     }
 
     #[test]
     fn full_away_queue_drops_newer_messages() {
         let mut queue = Queue::new(100);
-        queue.part(1_000);
+        queue.set_away(1_000);
         let mut released = Released::default();
-        queue.keep(&mut (1..=20).map(|token| outbound(token, Qos::AtLeastOnce)).collect(), &mut released);
+        queue.push_away(&mut (1..=20).map(|token| outbound(token, Qos::AtLeastOnce)).collect(), &mut released);
         assert_eq!(released.settled.len(), 20);
-        assert!(released.lost > 10 && !queue.is_above());
-        queue.come_back();
-        assert!(queue.is_above(), "until it has caught up");
-        assert_eq!(rest(&mut queue).len() as u64, 20 - released.lost);
+        assert!(released.lost > 10 && !queue.is_congested());
+        queue.end_away();
+        assert!(queue.is_congested(), "until it has caught up");
+        assert_eq!(drain_frames(&mut queue).len() as u64, 20 - released.lost);
     }
 
     #[test]
     fn a_peer_that_does_not_return_loses_everything() {
         let mut queue = Queue::new(1 << 20);
-        queue.part(1 << 20);
-        queue.keep(&mut vec![outbound(1, Qos::AtLeastOnce)], &mut Released::default());
+        queue.set_away(1 << 20);
+        queue.push_away(&mut vec![outbound(1, Qos::AtLeastOnce)], &mut Released::default());
         assert_eq!(queue.release().lost, 1);
         let mut released = Released::default();
-        queue.keep(&mut vec![outbound(2, Qos::AtLeastOnce)], &mut released);
+        queue.push_away(&mut vec![outbound(2, Qos::AtLeastOnce)], &mut released);
         assert_eq!((tokens(&released), released.lost, queue.is_empty()), (vec![2], 1, true));
     }
 
@@ -186,9 +186,9 @@ mod tests {
             Outbound { share: Some(Arc::new(share)), ..outbound(token, Qos::AtLeastOnce) }
         };
         queue.push(&mut vec![shared(1, true), shared(2, false)]);
-        let released = queue.part(1 << 20);
+        let released = queue.set_away(1 << 20);
         assert_eq!((released.for_groups.len(), released.lost), (2, 0));
-        queue.come_back();
+        queue.end_away();
         let frame = queue.next().unwrap();
         assert_eq!(frame.messages.len(), 1);
         let share = frame.messages[0].share.as_ref().unwrap();

@@ -7,11 +7,11 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 /// A frame with this many messages is sent at once.
-const ENOUGH: usize = 64;
+const FULL_BATCH: usize = 64;
 /// This many consecutive ticks with fewer than two messages show that the delay saves nothing.
-const POOR_TICKS: u8 = 4;
+const MAX_IDLE_TICKS: u8 = 4;
 /// How long batching then stays off. A single client that waits for each message loses about 2 % of its rate.
-const REST: Duration = Duration::from_millis(400);
+const COOLDOWN: Duration = Duration::from_millis(400);
 
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Batching {
@@ -21,12 +21,12 @@ pub(crate) enum Batching {
     },
     On {
         messages: usize,
-        poor_ticks: u8,
+        idle_ticks: u8,
     },
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Departure {
+pub(crate) enum SendTime {
     Now,
     NextTick,
     /// The link must begin to tick.
@@ -37,20 +37,20 @@ impl Batching {
     pub(crate) const OFF: Self = Self::Off { since: None };
 
     /// Decides when `count` new messages are sent, if they may wait.
-    pub(crate) fn add(&mut self, count: usize, now: Instant, delay: Duration) -> Departure {
+    pub(crate) fn add(&mut self, count: usize, now: Instant, delay: Duration) -> SendTime {
         match self {
             Self::On { messages, .. } => {
                 *messages += count;
-                if *messages < ENOUGH { Departure::NextTick } else { Departure::Now }
+                if *messages < FULL_BATCH { SendTime::NextTick } else { SendTime::Now }
             }
-            Self::Off { since: Some(since) } if now < *since => Departure::Now,
-            Self::Off { since: Some(since) } if now < *since + delay && count < ENOUGH => {
-                *self = Self::On { messages: count, poor_ticks: 0 };
-                Departure::FirstTick
+            Self::Off { since: Some(since) } if now < *since => SendTime::Now,
+            Self::Off { since: Some(since) } if now < *since + delay && count < FULL_BATCH => {
+                *self = Self::On { messages: count, idle_ticks: 0 };
+                SendTime::FirstTick
             }
             Self::Off { since } => {
                 *since = Some(now);
-                Departure::Now
+                SendTime::Now
             }
         }
     }
@@ -60,10 +60,10 @@ impl Batching {
     }
 
     pub(crate) fn tick(&mut self, now: Instant) {
-        let Self::On { messages, poor_ticks } = *self else { return };
+        let Self::On { messages, idle_ticks: poor_ticks } = *self else { return };
         *self = match if messages < 2 { poor_ticks + 1 } else { 0 } {
-            POOR_TICKS => Self::Off { since: Some(now + REST) },
-            poor_ticks => Self::On { messages: 0, poor_ticks },
+            MAX_IDLE_TICKS => Self::Off { since: Some(now + COOLDOWN) },
+            poor_ticks => Self::On { messages: 0, idle_ticks: poor_ticks },
         };
     }
 }
@@ -76,7 +76,7 @@ mod tests {
 
     /// Simulates 10 s in steps of 100 µs. A message follows `gap` steps after the last one, or with `waits` after that
     /// one was sent. Returns the numbers of messages and frames.
-    fn play(gap: u32, waits: bool) -> (u32, u32) {
+    fn simulate(gap: u32, waits: bool) -> (u32, u32) {
         let (mut batching, start) = (Batching::OFF, Instant::now());
         let (mut messages, mut frames, mut has_waiting, mut next) = (0, 0, false, 0);
         for step in 0..100_000 {
@@ -87,7 +87,7 @@ mod tests {
             }
             if step >= next && !(waits && has_waiting) {
                 (messages, has_waiting, next) = (messages + 1, true, step + gap);
-                leaves |= batching.add(1, now, DELAY) == Departure::Now;
+                leaves |= batching.add(1, now, DELAY) == SendTime::Now;
             }
             assert!(!has_waiting || leaves || batching.is_on(), "a message waits without a tick at step {step}");
             if leaves && std::mem::take(&mut has_waiting) {
@@ -100,7 +100,7 @@ mod tests {
 
     #[test]
     fn frequent_messages_share_frames() {
-        let (messages, frames) = play(5, false);
+        let (messages, frames) = simulate(5, false);
         assert!(messages == 20_000 && frames <= 5_001, "{messages} in {frames}");
     }
 
@@ -108,13 +108,13 @@ mod tests {
     fn rare_messages_leave_at_once() {
         let (mut batching, start) = (Batching::OFF, Instant::now());
         for number in 0..100 {
-            assert_eq!(batching.add(1, start + DELAY * number, DELAY), Departure::Now);
+            assert_eq!(batching.add(1, start + DELAY * number, DELAY), SendTime::Now);
         }
     }
 
     #[test]
     fn client_that_waits_for_each_message_keeps_its_rate() {
-        let (messages, _) = play(2, true);
+        let (messages, _) = simulate(2, true);
         assert!(messages > 48_500, "{messages} of 50,000");
     }
 }

@@ -8,50 +8,50 @@ use super::shared_set::SharedSet;
 
 #[derive(Debug)]
 pub(crate) struct Flood {
-    /// See [`id_of`]. By slot.
+    /// See [`node_id`]. By slot.
     ids: [AtomicU64; PeerSet::CAPACITY],
     /// The peers that read ids. Older nodes need names.
-    take_ids: SharedSet,
+    id_readers: SharedSet,
     /// The peers for which flooded messages are being batched.
-    gathered: SharedSet,
+    batched: SharedSet,
 }
 
 impl Default for Flood {
     fn default() -> Self {
         let ids = std::array::from_fn(|_| AtomicU64::new(0));
-        Self { ids, take_ids: SharedSet::default(), gathered: SharedSet::default() }
+        Self { ids, id_readers: SharedSet::default(), batched: SharedSet::default() }
     }
 }
 
 impl Flood {
-    pub(crate) fn name(&self, slot: PeerSlot, name: &str) {
-        self.place(slot).store(id_of(name), Ordering::Release);
+    pub(crate) fn set_name(&self, slot: PeerSlot, name: &str) {
+        self.id_cell(slot).store(node_id(name), Ordering::Release);
     }
 
-    pub(crate) fn takes_ids(&self, slot: PeerSlot, is_so: bool) {
-        self.take_ids.set(slot, is_so);
+    pub(crate) fn set_reads_ids(&self, slot: PeerSlot, is_so: bool) {
+        self.id_readers.set(slot, is_so);
     }
 
     pub(crate) fn id(&self, slot: PeerSlot) -> u64 {
-        self.place(slot).load(Ordering::Acquire)
+        self.id_cell(slot).load(Ordering::Acquire)
     }
 
     pub(crate) fn reads_ids(&self, slot: PeerSlot) -> bool {
-        self.take_ids.get().contains(slot)
+        self.id_readers.get().contains(slot)
     }
 
     /// Records whether messages wait for a peer whose link has not been woken. Returns the previous value.
-    pub(crate) fn set_gathered(&self, slot: PeerSlot, is_so: bool) -> bool {
-        self.gathered.set(slot, is_so)
+    pub(crate) fn set_batched(&self, slot: PeerSlot, is_so: bool) -> bool {
+        self.batched.set(slot, is_so)
     }
 
-    fn place(&self, slot: PeerSlot) -> &AtomicU64 {
+    fn id_cell(&self, slot: PeerSlot) -> &AtomicU64 {
         &self.ids[usize::from(slot.0) % PeerSet::CAPACITY]
     }
 }
 
 /// FNV-1a. It is part of the protocol.
-pub(crate) fn id_of(name: &str) -> u64 {
+pub(crate) fn node_id(name: &str) -> u64 {
     name.bytes().fold(0xcbf2_9ce4_8422_2325, |hash, byte| (hash ^ u64::from(byte)).wrapping_mul(0x0100_0000_01b3))
 }
 
@@ -59,6 +59,6 @@ pub(crate) fn id_of(name: &str) -> u64 {
 mod tests {
     #[test]
     fn ids_are_the_same_in_every_version() {
-        assert_eq!(super::id_of("a"), 0xaf63_dc4c_8601_ec8c);
+        assert_eq!(super::node_id("a"), 0xaf63_dc4c_8601_ec8c);
     }
 }

@@ -6,17 +6,17 @@ use brokerd_base::router::Outbound;
 use platform::hash::HashMap;
 use tokio::time::Instant;
 
-pub(crate) type Orphans = HashMap<Arc<str>, Held>;
+pub(crate) type Orphans = HashMap<Arc<str>, HeldMessages>;
 
-pub(crate) struct Held {
+pub(crate) struct HeldMessages {
     pub(crate) since: Instant,
     pub(crate) messages: Vec<Outbound>,
     /// The number of further messages that are being matched again.
-    pub(crate) under_way: usize,
+    pub(crate) in_progress: usize,
 }
 
-impl Default for Held {
+impl Default for HeldMessages {
     fn default() -> Self {
-        Self { since: Instant::now(), messages: Vec::new(), under_way: 0 }
+        Self { since: Instant::now(), messages: Vec::new(), in_progress: 0 }
     }
 }

@@ -14,13 +14,13 @@ use tokio::time::Instant;
 use super::flood::Flood;
 use super::queue::Queue;
 use super::shared_set::SharedSet;
-use crate::links::Outlet;
+use crate::links::SharedWriter;
 
 /// Counters behind a lock, for the workers and the control runtime.
 #[derive(Debug)]
-pub(crate) struct Tally(Mutex<Arc<Counters>>);
+pub(crate) struct SharedCounters(Mutex<Arc<Counters>>);
 
-impl Tally {
+impl SharedCounters {
     pub(crate) const fn new(block: Arc<Counters>) -> Self {
         Self(Mutex::new(block))
     }
@@ -32,7 +32,7 @@ impl Tally {
 }
 
 #[derive(Debug)]
-pub(crate) struct Hot {
+pub(crate) struct HotState {
     started: Instant,
     up: SharedSet,
     /// Failed peers in `up` whose sessions will move to another node. Matching messages are still queued for them.
@@ -40,7 +40,7 @@ pub(crate) struct Hot {
     /// Peers that are down and may return with their sessions. Matching messages are queued for them.
     away: SharedSet,
     /// Peers in `away` whose routes this process has never had.
-    unmet: SharedSet,
+    unknown: SharedSet,
     congested: SharedSet,
     /// The peer in `held` whose routes cover its sealed replica.
     sealed: SharedSet,
@@ -55,17 +55,17 @@ pub(crate) struct Hot {
     queues: [Mutex<Queue>; PeerSet::CAPACITY],
     queued: [Notify; PeerSet::CAPACITY],
     /// The messages links. Their locks are taken before any other.
-    outlets: [Outlet; PeerSet::CAPACITY],
+    writers: [SharedWriter; PeerSet::CAPACITY],
 }
 
-impl Hot {
+impl HotState {
     pub(crate) fn new(started: Instant, bound: usize) -> Self {
         Self {
             started,
             up: SharedSet::default(),
             held: SharedSet::default(),
             away: SharedSet::default(),
-            unmet: SharedSet::default(),
+            unknown: SharedSet::default(),
             congested: SharedSet::default(),
             sealed: SharedSet::default(),
             is_importing: AtomicBool::new(false),
@@ -75,7 +75,7 @@ impl Hot {
             leases: std::array::from_fn(|_| AtomicU64::new(0)),
             queues: std::array::from_fn(|_| Mutex::new(Queue::new(bound))),
             queued: std::array::from_fn(|_| Notify::new()),
-            outlets: std::array::from_fn(|_| Outlet::default()),
+            writers: std::array::from_fn(|_| SharedWriter::default()),
         }
     }
 
@@ -136,28 +136,28 @@ impl Hot {
     pub(crate) fn set_away(&self, slot: PeerSlot, is_away: bool) {
         self.away.set(slot, is_away);
         if !is_away {
-            self.unmet.set(slot, false);
+            self.unknown.set(slot, false);
         }
     }
 
-    pub(crate) fn unmet(&self) -> PeerSet {
-        self.unmet.get()
+    pub(crate) fn unknown(&self) -> PeerSet {
+        self.unknown.get()
     }
     /// Lasts as long as the peer is away.
-    pub(crate) fn set_unmet(&self, slot: PeerSlot) {
-        self.unmet.set(slot, true);
+    pub(crate) fn set_unknown(&self, slot: PeerSlot) {
+        self.unknown.set(slot, true);
     }
 
     /// Marks a peer as in sync until a deadline. `None` ends this at once.
     pub(crate) fn set_lease(&self, slot: PeerSlot, until: Option<Instant>) {
         let nanos = until.map_or(0, |until| self.nanos(until));
-        self.leases[place(slot)].store(nanos, Ordering::Release);
+        self.leases[slot_index(slot)].store(nanos, Ordering::Release);
     }
     pub(crate) fn is_in_sync(&self, slot: PeerSlot, now: Instant) -> bool {
-        self.leases[place(slot)].load(Ordering::Acquire) > self.nanos(now)
+        self.leases[slot_index(slot)].load(Ordering::Acquire) > self.nanos(now)
     }
     /// The next multiple of `pause`, at most one pause from now. Tasks with the same pause then share one wake-up.
-    pub(crate) fn together(&self, now: Instant, pause: Duration) -> Instant {
+    pub(crate) fn next_aligned(&self, now: Instant, pause: Duration) -> Instant {
         let (past, pause) = (self.nanos(now), u64::try_from(pause.as_nanos()).unwrap_or(u64::MAX).max(1));
         now + Duration::from_nanos(pause - past % pause)
     }
@@ -169,15 +169,15 @@ impl Hot {
     pub(crate) const fn queued(&self, slot: PeerSlot) -> &Notify {
         &self.queued[slot.0 as usize % PeerSet::CAPACITY]
     }
-    pub(crate) const fn outlet(&self, slot: PeerSlot) -> &Outlet {
-        &self.outlets[slot.0 as usize % PeerSet::CAPACITY]
+    pub(crate) const fn writer(&self, slot: PeerSlot) -> &SharedWriter {
+        &self.writers[slot.0 as usize % PeerSet::CAPACITY]
     }
 
     /// Runs `act` on a peer's queue. Also returns whether this has ended its congestion.
     pub(crate) fn with_queue<T>(&self, slot: PeerSlot, act: impl FnOnce(&mut Queue) -> T) -> (T, bool) {
-        let mut queue = self.queues[place(slot)].lock();
+        let mut queue = self.queues[slot_index(slot)].lock();
         let answer = act(&mut queue);
-        if queue.is_above() {
+        if queue.is_congested() {
             self.congested.set(slot, true);
         } else if queue.is_below_half() {
             return (answer, self.congested.set(slot, false));
@@ -190,7 +190,7 @@ impl Hot {
     }
 }
 
-fn place(slot: PeerSlot) -> usize {
+fn slot_index(slot: PeerSlot) -> usize {
     usize::from(slot.0) % PeerSet::CAPACITY
 }
 
@@ -201,10 +201,10 @@ mod tests {
     #[test]
     fn tasks_with_same_pause_wake_together() {
         let (started, pause) = (Instant::now(), Duration::from_millis(200));
-        let hot = Hot::new(started, 1);
+        let hot = HotState::new(started, 1);
         for millis in [0, 1, 150, 199] {
-            assert_eq!(hot.together(started + Duration::from_millis(millis), pause), started + pause, "{millis}");
+            assert_eq!(hot.next_aligned(started + Duration::from_millis(millis), pause), started + pause, "{millis}");
         }
-        assert_eq!(hot.together(started + pause, pause), started + 2 * pause);
+        assert_eq!(hot.next_aligned(started + pause, pause), started + 2 * pause);
     }
 }

@@ -4,8 +4,8 @@
 use std::sync::Arc;
 
 use brokerd_base::router::{
-    Delivery, ForGroup, Index, Mailboxes, Matches, OnDelivered, Outbound, PeerSet, PeerSlot, Share, Subscriber,
-    Subscribers, Target, Terms,
+    Delivery, GroupDelivery, Index, Mailboxes, Matches, OnDelivered, Outbound, PeerSet, PeerSlot, Selection, Share,
+    Subscriber, Subscribers, Target,
 };
 use bytes::BytesMut;
 use mqtt::message::SharedMessage;
@@ -95,17 +95,17 @@ pub(crate) struct Incoming<'a> {
     pub(crate) sent: &'a peer::Message,
 }
 
-pub(crate) struct Here<'a> {
+pub(crate) struct LocalContext<'a> {
     pub(crate) index: &'a Index,
     pub(crate) mailboxes: &'a dyn Mailboxes,
-    pub(crate) own: &'a str,
+    pub(crate) node: &'a str,
 }
 
 /// The shared groups that this node must serve. These are the groups that the sender names. For a flooded message, they
 /// include unnamed groups that fall to this node. `rivals` finds the other flooded peers.
-fn groups(
+fn groups_to_serve(
     incoming: &Incoming<'_>,
-    here: &Here<'_>,
+    here: &LocalContext<'_>,
     rivals: &impl Fn(&peer::Message) -> Vec<(PeerSlot, Arc<str>)>,
 ) -> Vec<Arc<str>> {
     let (sent, topic) = (incoming.sent, incoming.message.topic());
@@ -115,7 +115,7 @@ fn groups(
     let is_flooded = !sent.flooded.is_empty() || !sent.flooded_ids.is_empty();
     if is_flooded && !here.index.groups().is_empty() {
         let is_named = |text: &str| sent.serve_groups.iter().chain(&sent.served_groups).any(|named| named == text);
-        groups.append(&mut here.index.groups().unserved(topic, here.own, &rivals(sent), is_named));
+        groups.append(&mut here.index.groups().unserved(topic, here.node, &rivals(sent), is_named));
     }
     groups
 }
@@ -123,7 +123,7 @@ fn groups(
 /// The delivery for a shared group. Without a local member, a worker looks for one on another node.
 fn for_group(incoming: &Incoming<'_>, index: &Index, group: Arc<str>) -> (u16, Delivery) {
     let (message, key) = (incoming.message.clone(), incoming.sent.publisher_key);
-    let terms = Terms { topic: message.topic(), key, peers: PeerSet::default(), here: true };
+    let terms = Selection { topic: message.topic(), key, peers: PeerSet::default(), here: true };
     let subscribers = match index.groups().choose_in(&group, &terms) {
         Some(Target::Here(member)) => Subscribers::from([member]),
         _ => Subscribers::new(),
@@ -135,7 +135,7 @@ fn for_group(incoming: &Incoming<'_>, index: &Index, group: Arc<str>) -> (u16, D
         Delivery {
             message,
             subscribers,
-            shared: Some(ForGroup { group, key, hops, floor: incoming.sent.floor }),
+            shared: Some(GroupDelivery { group, key, hops, floor: incoming.sent.floor }),
             publisher: 0,
         },
     )
@@ -145,16 +145,16 @@ fn for_group(incoming: &Incoming<'_>, index: &Index, group: Arc<str>) -> (u16, D
 /// once without subscribers.
 pub(crate) fn deliver(
     messages: &[Incoming<'_>],
-    here: &Here<'_>,
+    here: &LocalContext<'_>,
     rivals: impl Fn(&peer::Message) -> Vec<(PeerSlot, Arc<str>)>,
     done: &Arc<OnDelivered>,
 ) {
-    let Here { index, mailboxes, .. } = here;
+    let LocalContext { index, mailboxes, .. } = here;
     let mut batches: Vec<Vec<Delivery>> = (0..mailboxes.workers()).map(|_| Vec::new()).collect();
     let mut found = Matches::default();
     for incoming in messages {
         let message = &incoming.message;
-        for group in groups(incoming, here, &rivals) {
+        for group in groups_to_serve(incoming, here, &rivals) {
             let (worker, delivery) = for_group(incoming, index, group);
             if let Some(batch) = batches.get_mut(usize::from(worker)) {
                 batch.push(delivery);
@@ -168,7 +168,7 @@ pub(crate) fn deliver(
         // Overlapping filters of a session must be adjacent.
         found.local.sort_unstable_by_key(|subscriber| (subscriber.worker, subscriber.session));
         for subscribers in found.local.chunk_by(|one, next| one.worker == next.worker) {
-            add(&mut batches, incoming, subscribers);
+            add_delivery(&mut batches, incoming, subscribers);
         }
     }
     for (worker, batch) in batches.into_iter().enumerate() {
@@ -178,7 +178,7 @@ pub(crate) fn deliver(
     }
 }
 
-fn add(batches: &mut [Vec<Delivery>], incoming: &Incoming<'_>, subscribers: &[Subscriber]) {
+fn add_delivery(batches: &mut [Vec<Delivery>], incoming: &Incoming<'_>, subscribers: &[Subscriber]) {
     let worker = subscribers.first().map_or(0, |subscriber| usize::from(subscriber.worker));
     if let Some(batch) = batches.get_mut(worker) {
         let (message, publisher) = (incoming.message.clone(), incoming.sent.publisher_key);
@@ -216,7 +216,7 @@ mod tests {
     }
 
     #[test]
-    fn a_message_that_no_client_may_see_is_refused() {
+    fn invalid_message_is_refused() {
         let good = sent(&[Arc::new(Message::new("a", &[], b"12345678"))], Time(0), 0);
         let bad = |change: fn(&mut peer::Message)| {
             let mut sent = good.clone();

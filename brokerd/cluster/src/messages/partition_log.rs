@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use brokerd_base::router::{Index, LogEntry, PeerSet, PeerSlot, Terms, Weight};
+use brokerd_base::router::{Index, LogEntry, PeerSet, PeerSlot, Selection, Weight};
 use mqtt::MessageId;
 use parking_lot::Mutex;
 use platform::hash::HashSet;
@@ -15,13 +15,13 @@ use tokio::sync::Notify;
 use tokio::time::Instant;
 
 /// Memory for an entry, without its message.
-const ENTRY: usize = 160;
+const ENTRY_BYTES: usize = 160;
 /// Limit for the names of withdrawn groups, plus `ENTRY_BYTES` for each.
 const MAX_GROUP_BYTES: usize = 8 << 20;
 /// How long the log stays after the last partition or read.
 const RETENTION: Duration = Duration::from_secs(60);
 /// A session may have crossed a failed link this long before this node notices the failure.
-const DETECTION: Duration = Duration::from_secs(10);
+const DETECTION_TIME: Duration = Duration::from_secs(10);
 const ANY_PEER: PeerSlot = PeerSlot(0);
 
 #[derive(Default)]
@@ -94,7 +94,7 @@ impl PartitionLog {
         ended.is_some()
     }
 
-    pub(crate) fn note_move(&self, now: Instant) {
+    pub(crate) fn record_move(&self, now: Instant) {
         self.state.lock().moved_at = Some(now);
     }
 
@@ -106,7 +106,7 @@ impl PartitionLog {
         if log.entries.insert(position, entry).is_some() {
             return;
         }
-        let may_be_needed = is_expected || moved_at.is_some_and(|at| at + DETECTION > log.since);
+        let may_be_needed = is_expected || moved_at.is_some_and(|at| at + DETECTION_TIME > log.since);
         let budget = if is_expected { &mut log.expected } else { &mut log.others };
         budget.bytes += bytes;
         budget.positions.push_back((position, may_be_needed));
@@ -128,12 +128,12 @@ impl PartitionLog {
     }
 
     /// Beyond the limit, the messages of a withdrawn group count as having no subscriber.
-    pub(crate) fn note_withdrawn(&self, group: &str) {
+    pub(crate) fn record_withdrawn(&self, group: &str) {
         if let Some(log) = &mut self.state.lock().log
             && log.group_bytes < MAX_GROUP_BYTES
             && log.group_names.insert(group.into())
         {
-            log.group_bytes += group.len() + ENTRY;
+            log.group_bytes += group.len() + ENTRY_BYTES;
             log.groups.groups().set_remote(group, ANY_PEER, Weight { total: 1, ..Weight::default() });
         }
     }
@@ -141,7 +141,7 @@ impl PartitionLog {
     pub(crate) fn withdrawn_groups(&self, topic: &str) -> Vec<Arc<str>> {
         let mut found = Vec::new();
         if let Some(log) = self.state.lock().log.as_ref().filter(|log| log.group_bytes > 0) {
-            let terms = Terms { topic, key: 0, peers: PeerSet::default().with(ANY_PEER), here: false };
+            let terms = Selection { topic, key: 0, peers: PeerSet::default().with(ANY_PEER), here: false };
             log.groups.groups().choose(&terms, &mut found);
         }
         found.into_iter().map(|chosen| chosen.group).collect()
@@ -166,7 +166,7 @@ impl Log {
 }
 
 fn cost(entry: &LogEntry) -> usize {
-    entry.message.heap_size() + ENTRY
+    entry.message.heap_size() + ENTRY_BYTES
 }
 
 #[cfg(test)]
@@ -178,7 +178,7 @@ mod tests {
     }
 
     #[test]
-    fn full_log_counts_what_a_session_may_need() {
+    fn full_log_counts_needed_drops() {
         let (log, now, limit) = (PartitionLog::default(), Instant::now(), 2 * cost(&entry(0)));
         let read = || {
             let (entries, dropped) = log.read(MessageId::default(), 10, now)?;
@@ -190,7 +190,7 @@ mod tests {
         (1..=2).for_each(|sequence| log.append(entry(sequence), true, limit));
         log.set_complete();
         assert_eq!(read(), Some((vec![1, 2, 5, 6], 0)));
-        log.note_move(now);
+        log.record_move(now);
         (7..=9).for_each(|sequence| log.append(entry(sequence), false, limit));
         assert_eq!(read(), Some((vec![1, 2, 8, 9], 1)));
         log.end_if_unused(now + RETENTION);

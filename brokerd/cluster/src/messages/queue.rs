@@ -10,15 +10,15 @@ use proto::peer::{ForwardAck, ForwardRefused};
 
 use super::batching::Batching;
 
-const FRAME_MESSAGES: usize = 512;
+const MAX_FRAME_MESSAGES: usize = 512;
 /// A frame with this many bytes takes no further message.
 const FRAME_BYTES: usize = 256 << 10;
 /// QoS 0 is dropped above this multiple of the limit. Publishers send more before the workers stop reading them.
-const ON_THE_WAY: usize = 4;
+const QOS0_DROP_FACTOR: usize = 4;
 /// Memory for an entry, without its message.
-const ENTRY: usize = 48;
+const ENTRY_BYTES: usize = 48;
 /// Additional memory for an entry with shared groups. Their names are shared.
-const SHARE: usize = size_of::<Share>() + 48;
+const SHARE_BYTES: usize = size_of::<Share>() + 48;
 
 #[derive(Debug)]
 pub(crate) struct Batch {
@@ -30,7 +30,7 @@ pub(crate) struct Batch {
 }
 
 #[derive(Debug)]
-pub(super) struct Sent {
+pub(super) struct SentFrame {
     pub(super) number: u64,
     /// The number of messages in earlier frames. See [`Queue::position`].
     pub(super) from: u64,
@@ -41,9 +41,9 @@ pub(super) struct Sent {
 
 #[derive(Debug)]
 pub(crate) struct Queue {
-    bound: usize,
+    limit: usize,
     pub(super) waiting: VecDeque<Outbound>,
-    pub(super) sent: VecDeque<Sent>,
+    pub(super) sent: VecDeque<SentFrame>,
     pub(super) bytes: usize,
     pub(super) number: u64,
     /// The number of messages that were put into frames.
@@ -51,58 +51,58 @@ pub(crate) struct Queue {
     /// After a reconnect, frames above this number are sent again first.
     resend_after: Option<u64>,
     /// Up to this position, accepted messages may belong to sessions that have moved to other nodes.
-    pub(super) doubted: u64,
+    pub(super) in_doubt_to: u64,
     /// The limit in bytes while the peer is down and expected back.
-    pub(super) away: Option<usize>,
+    pub(super) away_limit: Option<usize>,
     /// Up to this position, frames have to be acknowledged although no publisher waits.
-    pub(super) kept: u64,
+    pub(super) backlog_to: u64,
     pub(crate) batching: Batching,
     /// Up to this position, messages must not wait for the commit delay of the peer.
-    urgent: u64,
+    urgent_to: u64,
 }
 
 #[derive(Debug, Default)]
 pub(crate) struct Acked {
     pub(crate) settled: Vec<(Ticket, Outcome)>,
     /// Accepted messages that other nodes may still need.
-    pub(crate) doubted: Vec<Outbound>,
+    pub(crate) in_doubt: Vec<Outbound>,
 }
 
 impl Queue {
     pub(crate) const fn new(bound: usize) -> Self {
         Self {
-            bound,
+            limit: bound,
             waiting: VecDeque::new(),
             sent: VecDeque::new(),
             bytes: 0,
             number: 0,
             framed: 0,
             resend_after: None,
-            doubted: 0,
-            away: None,
-            kept: 0,
+            in_doubt_to: 0,
+            away_limit: None,
+            backlog_to: 0,
             batching: Batching::OFF,
-            urgent: 0,
+            urgent_to: 0,
         }
     }
 
     /// Sets whether messages accepted from now on may belong to sessions that have moved.
-    pub(crate) fn doubt(&mut self, is_doubted: bool) {
-        self.doubted = if is_doubted { u64::MAX } else { self.mark() };
+    pub(crate) fn set_in_doubt(&mut self, is_doubted: bool) {
+        self.in_doubt_to = if is_doubted { u64::MAX } else { self.position() };
     }
 
     /// Whether workers must stop reading publishers.
-    pub(crate) const fn is_above(&self) -> bool {
-        self.away.is_none() && self.bytes > self.bound
+    pub(crate) const fn is_congested(&self) -> bool {
+        self.away_limit.is_none() && self.bytes > self.limit
     }
     /// Whether workers may read publishers again.
     pub(crate) const fn is_below_half(&self) -> bool {
-        self.away.is_some() || self.bytes < self.bound / 2
+        self.away_limit.is_some() || self.bytes < self.limit / 2
     }
 
     /// Whether further messages would not fit into the next frame, or would hold up publishers.
     pub(crate) fn fills_a_frame(&self) -> bool {
-        self.waiting.len() >= FRAME_MESSAGES || self.bytes >= FRAME_BYTES.min(self.bound / 2)
+        self.waiting.len() >= MAX_FRAME_MESSAGES || self.bytes >= FRAME_BYTES.min(self.limit / 2)
     }
 
     pub(crate) const fn is_empty(&self) -> bool {
@@ -115,7 +115,7 @@ impl Queue {
     }
 
     /// The number of messages queued so far. It separates them from later ones.
-    pub(crate) fn mark(&self) -> u64 {
+    pub(crate) fn position(&self) -> u64 {
         self.framed + self.waiting.len() as u64
     }
     pub(crate) fn is_past(&self, mark: u64) -> bool {
@@ -132,7 +132,7 @@ impl Queue {
     pub(crate) fn push(&mut self, batch: &mut Vec<Outbound>) -> u64 {
         let mut dropped = 0;
         for outbound in batch.drain(..) {
-            if self.bytes / ON_THE_WAY > self.bound && may_be_lost(&outbound) {
+            if self.bytes / QOS0_DROP_FACTOR > self.limit && may_drop(&outbound) {
                 dropped += 1;
                 continue;
             }
@@ -143,8 +143,8 @@ impl Queue {
     }
 
     /// Makes the peer commit the queued messages at once.
-    pub(crate) fn hurry(&mut self) {
-        self.urgent = self.mark();
+    pub(crate) fn set_urgent(&mut self) {
+        self.urgent_to = self.position();
     }
 
     /// The next frame to write. A frame with a ticket is kept until its acknowledgement.
@@ -158,12 +158,12 @@ impl Queue {
             self.resend_after = None;
         }
         let (mut messages, mut bytes, mut texts) = (Vec::new(), 0, 0);
-        while messages.len() < FRAME_MESSAGES && bytes + texts < FRAME_BYTES {
+        while messages.len() < MAX_FRAME_MESSAGES && bytes + texts < FRAME_BYTES {
             let Some(outbound) = self.waiting.pop_front() else {
                 break;
             };
             bytes += cost(&outbound);
-            texts += texts_of(&outbound);
+            texts += group_name_bytes(&outbound);
             messages.push(outbound);
         }
         if messages.is_empty() {
@@ -174,7 +174,7 @@ impl Queue {
         self.framed += messages.len() as u64;
         let frame = self.batch(self.number, from, &messages);
         if frame.ack {
-            self.sent.push_back(Sent { number: self.number, from, messages, bytes, is_done: false });
+            self.sent.push_back(SentFrame { number: self.number, from, messages, bytes, is_done: false });
         } else {
             self.bytes -= bytes;
         }
@@ -188,25 +188,25 @@ impl Queue {
 
     fn batch(&self, number: u64, from: u64, messages: &[Outbound]) -> Batch {
         let is_awaited = |one: &Outbound| {
-            one.ticket.is_some() || (from < self.doubted.max(self.kept) && one.message.qos > Qos::AtMostOnce)
+            one.ticket.is_some() || (from < self.in_doubt_to.max(self.backlog_to) && one.message.qos > Qos::AtMostOnce)
         };
         let is_last = self.resend_after.is_none() && self.waiting.is_empty();
-        let (ack, may_wait) = (messages.iter().any(is_awaited), from >= self.urgent);
+        let (ack, may_wait) = (messages.iter().any(is_awaited), from >= self.urgent_to);
         Batch { number, ack, messages: messages.to_vec(), is_last, may_wait }
     }
 
     /// Removes the acknowledged frames and reports accepted and refused messages.
-    pub(crate) fn acked(&mut self, ack: &ForwardAck) -> Acked {
-        let (mut acked, doubted) = (Acked::default(), self.doubted);
+    pub(crate) fn on_ack(&mut self, ack: &ForwardAck) -> Acked {
+        let (mut acked, doubted) = (Acked::default(), self.in_doubt_to);
         let outcome = |one: &ForwardRefused| if one.why() == Why::Full { Outcome::FullThere } else { Outcome::Full };
         let refused = ack.refused.iter().map(|one| ((one.number, one.index), outcome(one))).collect();
         let upper = self.sent.partition_point(|sent| sent.number <= ack.up_to);
         for sent in self.sent.range_mut(..upper) {
-            self.bytes -= finish(sent, &refused, doubted, &mut acked);
+            self.bytes -= settle_frame(sent, &refused, doubted, &mut acked);
         }
         for number in &ack.also {
             if let Ok(place) = self.sent.binary_search_by_key(number, |sent| sent.number) {
-                self.bytes -= finish(&mut self.sent[place], &refused, doubted, &mut acked);
+                self.bytes -= settle_frame(&mut self.sent[place], &refused, doubted, &mut acked);
             }
         }
         while self.sent.pop_front_if(|sent| sent.is_done).is_some() {}
@@ -215,12 +215,12 @@ impl Queue {
 
     /// Empties the queue of a failed peer. Returns all unacknowledged messages in order, without QoS 0.
     pub(crate) fn take(&mut self) -> Vec<Outbound> {
-        let mark = self.mark();
+        let mark = self.position();
         let sent = self.sent.drain(..).filter(|sent| !sent.is_done).flat_map(|sent| sent.messages);
-        let left = sent.chain(self.waiting.drain(..)).filter(|outbound| !may_be_lost(outbound));
+        let left = sent.chain(self.waiting.drain(..)).filter(|outbound| !may_drop(outbound));
         let left = left.collect();
         self.framed = mark;
-        self.away = None;
+        self.away_limit = None;
         self.bytes = 0;
         self.resend_after = None;
         left
@@ -228,15 +228,15 @@ impl Queue {
 
     /// Releases all messages, because the peer is gone.
     pub(crate) fn release(&mut self) -> Released {
-        self.framed = self.mark();
+        self.framed = self.position();
         let sent = self.sent.drain(..).filter(|sent| !sent.is_done).flat_map(|sent| sent.messages);
         let mut released = Released::default();
         // The peer may have delivered a sent message to a group member. QoS 2 allows no duplicate for another. But a
         // partitioned peer has rarely received the message, and its members may have moved to other nodes.
-        let most = if self.away.is_some() { Qos::ExactlyOnce } else { Qos::AtLeastOnce };
+        let most = if self.away_limit.is_some() { Qos::ExactlyOnce } else { Qos::AtLeastOnce };
         sent.for_each(|outbound| released.add(outbound, most));
         self.waiting.drain(..).for_each(|outbound| released.add(outbound, Qos::ExactlyOnce));
-        self.away = None;
+        self.away_limit = None;
         self.bytes = 0;
         self.resend_after = None;
         released
@@ -267,22 +267,27 @@ impl Released {
 }
 
 /// At QoS 0, only wills have a ticket.
-fn may_be_lost(outbound: &Outbound) -> bool {
+fn may_drop(outbound: &Outbound) -> bool {
     outbound.message.qos == Qos::AtMostOnce && outbound.ticket.is_none()
 }
 
 pub(super) fn cost(outbound: &Outbound) -> usize {
-    outbound.message.heap_size() + ENTRY + outbound.share.as_ref().map_or(0, |_| SHARE)
+    outbound.message.heap_size() + ENTRY_BYTES + outbound.share.as_ref().map_or(0, |_| SHARE_BYTES)
 }
 
 /// Bytes of the group names sent with a message. They count towards the frame, because clients choose their length.
-fn texts_of(outbound: &Outbound) -> usize {
+fn group_name_bytes(outbound: &Outbound) -> usize {
     let groups = outbound.share.iter().flat_map(|share| share.serve.iter().chain(&share.served));
     groups.map(|group| group.len()).sum()
 }
 
 /// Settles a frame once and returns the bytes freed. `refused` has frame numbers and positions in the frame.
-fn finish(sent: &mut Sent, refused: &BTreeMap<(u64, u32), Outcome>, doubted: u64, acked: &mut Acked) -> usize {
+fn settle_frame(
+    sent: &mut SentFrame,
+    refused: &BTreeMap<(u64, u32), Outcome>,
+    doubted: u64,
+    acked: &mut Acked,
+) -> usize {
     if std::mem::replace(&mut sent.is_done, true) {
         return 0;
     }
@@ -290,7 +295,7 @@ fn finish(sent: &mut Sent, refused: &BTreeMap<(u64, u32), Outcome>, doubted: u64
         let outcome = refused.get(&(sent.number, index)).copied().unwrap_or(Outcome::Done);
         let is_whole = outbound.share.take().is_some_and(|share| share.only_groups);
         if sent.from < doubted && outbound.message.qos > Qos::AtMostOnce && outcome == Outcome::Done && !is_whole {
-            acked.doubted.push(outbound); // the shared groups are already served
+            acked.in_doubt.push(outbound); // the shared groups are already served
         } else if let Some(ticket) = outbound.ticket {
             acked.settled.push((ticket, outcome));
         }
@@ -331,8 +336,8 @@ mod tests {
     #[test]
     fn only_frames_without_urgent_messages_may_wait() {
         let mut queue = Queue::new(1 << 20);
-        queue.push(&mut (0..=FRAME_MESSAGES as u64).map(|token| outbound(token, Qos::AtLeastOnce)).collect());
-        queue.hurry();
+        queue.push(&mut (0..=MAX_FRAME_MESSAGES as u64).map(|token| outbound(token, Qos::AtLeastOnce)).collect());
+        queue.set_urgent();
         queue.push(&mut vec![outbound(1000, Qos::AtLeastOnce)]);
         assert_eq!([(); 2].map(|()| queue.next().unwrap().may_wait), [false, false]);
         queue.push(&mut vec![outbound(1001, Qos::AtLeastOnce)]);
@@ -343,21 +348,21 @@ mod tests {
     fn overfull_peer_queue_drops_qos_0() {
         let mut queue = Queue::new(1_000);
         assert_eq!(queue.push(&mut (0..20).map(|token| outbound(token, Qos::AtLeastOnce)).collect()), 0);
-        assert!(queue.is_above());
+        assert!(queue.is_congested());
         assert_eq!(queue.push(&mut vec![outbound(0, Qos::AtMostOnce), outbound(21, Qos::ExactlyOnce)]), 1);
         let mut less = Queue::new(1_000);
         assert_eq!(less.push(&mut (0..10).map(|token| outbound(token, Qos::AtMostOnce)).collect()), 0);
-        assert!(less.is_above());
+        assert!(less.is_congested());
         let frame = queue.next().unwrap();
         assert_eq!((frame.number, frame.ack, frame.messages.len()), (1, true, 21));
-        assert!(queue.is_above(), "what is not acknowledged counts");
-        assert_eq!(queue.acked(&up_to(1)).settled.len(), 21);
+        assert!(queue.is_congested(), "what is not acknowledged counts");
+        assert_eq!(queue.on_ack(&up_to(1)).settled.len(), 21);
         assert!(queue.is_below_half());
         assert_eq!(queue.bytes, 0);
     }
 
     #[test]
-    fn the_names_of_shared_groups_count_for_the_length_of_a_frame() {
+    fn group_names_count_towards_frame_size() {
         let mut queue = Queue::new(1 << 20);
         let share = Arc::new(Share { serve: vec!["g".repeat(60_000).into(); 3], ..Share::default() });
         queue.push(
@@ -368,7 +373,7 @@ mod tests {
     }
 
     #[test]
-    fn a_frame_of_qos_0_asks_for_no_acknowledgement_and_is_not_kept() {
+    fn qos_0_frame_needs_no_ack() {
         let mut queue = Queue::new(1_000);
         queue.push(&mut vec![outbound(0, Qos::AtMostOnce)]);
         assert!(!queue.next().unwrap().ack);
@@ -384,52 +389,52 @@ mod tests {
         queue.resume(1);
         let numbers: Vec<u64> = std::iter::from_fn(|| queue.next()).map(|frame| frame.number).collect();
         assert_eq!(numbers, [2, 3, 4]);
-        assert_eq!(queue.acked(&up_to(4)).settled, [done(1), done(2), done(3), done(4)]);
+        assert_eq!(queue.on_ack(&up_to(4)).settled, [done(1), done(2), done(3), done(4)]);
     }
 
     #[test]
-    fn a_frame_is_settled_once_however_often_it_is_acknowledged() {
+    fn repeated_ack_settles_frame_once() {
         let mut queue = three_frames();
         let also = ForwardAck { also: vec![2, 2, 77], ..ForwardAck::default() };
-        assert_eq!(queue.acked(&also).settled, [done(2)]);
-        assert_eq!(queue.acked(&also).settled, []);
+        assert_eq!(queue.on_ack(&also).settled, [done(2)]);
+        assert_eq!(queue.on_ack(&also).settled, []);
         queue.resume(0);
         let numbers: Vec<u64> = std::iter::from_fn(|| queue.next()).map(|frame| frame.number).collect();
         assert_eq!(numbers, [1, 3]);
-        assert_eq!(queue.acked(&up_to(3)).settled, [done(1), done(3)]);
+        assert_eq!(queue.on_ack(&up_to(3)).settled, [done(1), done(3)]);
         assert_eq!(queue.bytes, 0);
     }
 
     #[test]
-    fn doubted_messages_are_settled_by_redelivery() {
+    fn in_doubt_messages_are_settled_by_redelivery() {
         let mut queue = Queue::new(10_000);
-        queue.doubt(true);
+        queue.set_in_doubt(true);
         let silent = Outbound { ticket: None, ..outbound(2, Qos::AtLeastOnce) };
         queue.push(&mut vec![outbound(1, Qos::AtLeastOnce), silent]);
         let frame = queue.next().unwrap();
         let refused = vec![ForwardRefused { number: frame.number, index: 0, ..ForwardRefused::default() }];
-        let acked = queue.acked(&ForwardAck { up_to: frame.number, refused, ..ForwardAck::default() });
+        let acked = queue.on_ack(&ForwardAck { up_to: frame.number, refused, ..ForwardAck::default() });
         assert_eq!(acked.settled, [(Ticket { worker: 0, token: 1 }, Outcome::Full)], "it could not be kept there");
-        assert_eq!(acked.doubted.len(), 1);
+        assert_eq!(acked.in_doubt.len(), 1);
         queue.push(&mut vec![outbound(3, Qos::ExactlyOnce)]);
-        queue.doubt(false);
+        queue.set_in_doubt(false);
         queue.push(&mut vec![outbound(4, Qos::AtLeastOnce)]);
         let first = queue.next().unwrap().number;
-        let acked = queue.acked(&up_to(first));
-        assert!(acked.settled.is_empty() && acked.doubted.len() == 2, "one frame: {acked:?}");
+        let acked = queue.on_ack(&up_to(first));
+        assert!(acked.settled.is_empty() && acked.in_doubt.len() == 2, "one frame: {acked:?}");
         queue.push(&mut vec![Outbound { ticket: None, ..outbound(5, Qos::AtLeastOnce) }]);
         assert!(!queue.next().unwrap().ack, "nobody waits for it any more");
         queue.push(&mut vec![outbound(6, Qos::AtLeastOnce)]);
         let last = queue.next().unwrap().number;
-        assert_eq!(queue.acked(&up_to(last)).settled, [done(6)]);
+        assert_eq!(queue.on_ack(&up_to(last)).settled, [done(6)]);
     }
 
     #[test]
-    fn a_refused_message_is_told_as_full() {
+    fn refused_message_is_reported_as_full() {
         let mut queue = three_frames();
         for (number, why, outcome) in [(1, Why::Full, Outcome::FullThere), (2, Why::StoreDown, Outcome::Full)] {
             let refused = vec![ForwardRefused { number, index: 0, why: why.into() }];
-            let settled = queue.acked(&ForwardAck { up_to: number, refused, ..ForwardAck::default() }).settled;
+            let settled = queue.on_ack(&ForwardAck { up_to: number, refused, ..ForwardAck::default() }).settled;
             assert_eq!(settled, [(Ticket { worker: 0, token: number }, outcome)]);
         }
     }
@@ -455,10 +460,10 @@ mod tests {
     }
 
     #[test]
-    fn release_tells_everyone_and_counts_what_was_lost() {
+    fn release_settles_tickets_and_counts_losses() {
         let mut queue = three_frames();
         queue.push(&mut vec![outbound(4, Qos::AtLeastOnce), outbound(0, Qos::AtMostOnce)]);
-        queue.acked(&up_to(1));
+        queue.on_ack(&up_to(1));
         let released = queue.release();
         assert_eq!((released.settled, released.lost), (vec![done(2), done(3), done(4)], 3));
         assert!(released.for_groups.is_empty());

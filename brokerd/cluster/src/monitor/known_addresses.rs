@@ -10,50 +10,50 @@ use platform::watch;
 use crate::MemberState;
 use crate::members::peer::Peer;
 
-pub type Remember = Arc<dyn Fn(&[String]) + Send + Sync>;
+pub type SaveAddresses = Arc<dyn Fn(&[String]) + Send + Sync>;
 
 /// The peers that have been up. A peer that is down stays while it is a member, and the last peers stay forever. Only
 /// peers that leave are removed at once.
 pub(crate) struct KnownPeers {
-    met: BTreeMap<Arc<str>, SocketAddr>,
-    told: watch::Sender<Vec<String>>,
+    addresses: BTreeMap<Arc<str>, SocketAddr>,
+    save_tx: watch::Sender<Vec<String>>,
 }
 
 impl KnownPeers {
     /// Also returns the addresses to store, whenever they change.
     pub(crate) fn new() -> (Self, watch::Receiver<Vec<String>>) {
         let (told, kept) = watch::channel(Vec::new());
-        (Self { met: BTreeMap::new(), told }, kept)
+        (Self { addresses: BTreeMap::new(), save_tx: told }, kept)
     }
 
-    pub(crate) fn look(&mut self, peers: &[Arc<Peer>]) {
+    pub(crate) fn refresh(&mut self, peers: &[Arc<Peer>]) {
         let seen = peers.iter().map(|peer| {
             let status = peer.status.lock();
             (peer.name.clone(), status.state(&peer.name), status.address)
         });
-        self.see(&seen.collect::<Vec<_>>());
+        self.update(&seen.collect::<Vec<_>>());
     }
 
-    fn see(&mut self, peers: &[(Arc<str>, MemberState, SocketAddr)]) {
+    fn update(&mut self, peers: &[(Arc<str>, MemberState, SocketAddr)]) {
         let is_same = |((name, address), (peer, state, now)): ((&Arc<str>, &SocketAddr), &(Arc<str>, _, _))| {
             name == peer && address == now && *state == MemberState::Up
         };
-        if self.met.len() == peers.len() && self.met.iter().zip(peers).all(is_same) {
+        if self.addresses.len() == peers.len() && self.addresses.iter().zip(peers).all(is_same) {
             return;
         }
         for (name, state, address) in peers {
             match state {
-                MemberState::Up => drop(self.met.insert(name.clone(), *address)),
-                MemberState::Leaving => drop(self.met.remove(name)),
+                MemberState::Up => drop(self.addresses.insert(name.clone(), *address)),
+                MemberState::Leaving => drop(self.addresses.remove(name)),
                 MemberState::Joining | MemberState::Down => {}
             }
         }
         if peers.iter().any(|(_, state, _)| *state == MemberState::Up) {
             let known: BTreeSet<&Arc<str>> = peers.iter().map(|(name, ..)| name).collect();
-            self.met.retain(|name, _| known.contains(name));
+            self.addresses.retain(|name, _| known.contains(name));
         }
-        let addresses: Vec<String> = self.met.values().map(SocketAddr::to_string).collect();
-        self.told.send_if_modified(|told| {
+        let addresses: Vec<String> = self.addresses.values().map(SocketAddr::to_string).collect();
+        self.save_tx.send_if_modified(|told| {
             let is_new = *told != addresses;
             *told = addresses;
             is_new
@@ -62,7 +62,7 @@ impl KnownPeers {
 }
 
 /// Stores each change, until the `KnownPeers` are dropped.
-pub(crate) async fn keep(mut known_peers_rx: watch::Receiver<Vec<String>>, remember: Remember) {
+pub(crate) async fn persist(mut known_peers_rx: watch::Receiver<Vec<String>>, remember: SaveAddresses) {
     while known_peers_rx.changed().await.is_ok() {
         let (addresses, remember) = (known_peers_rx.borrow_and_update().clone(), remember.clone());
         let _ = brokerd_base::blocking(move || remember(&addresses)).await;
@@ -82,7 +82,7 @@ mod tests {
         let mut see = |peers: &[(&str, MemberState)]| {
             let at = |name: &str| SocketAddr::from(([127, 0, 0, 1], u16::from(name.as_bytes()[0])));
             let peers: Vec<_> = peers.iter().map(|(name, state)| ((*name).into(), *state, at(name))).collect();
-            known_peers.see(&peers);
+            known_peers.update(&peers);
             let is_new = kept.has_changed().unwrap();
             let addresses = kept.borrow_and_update();
             let ports = addresses.iter().filter_map(|address| address.rsplit(':').next()?.parse().ok());

@@ -10,23 +10,23 @@ use tokio::time::Instant;
 
 use super::{handshake, serve};
 use crate::links::port::Port;
+use crate::log_limit::LogLimit;
 use crate::members::core::Core;
-use crate::quiet::Quiet;
 
 /// Limit for concurrent handshakes. Further connections are closed.
-const HANDSHAKES: usize = 128;
+const MAX_HANDSHAKES: usize = 128;
 
 /// Accepts connections until it is dropped, which also closes the links.
 pub(crate) async fn run(core: Arc<Core>, mut listener: Port) {
-    let handshakes = Arc::new(Semaphore::new(HANDSHAKES));
+    let handshakes = Arc::new(Semaphore::new(MAX_HANDSHAKES));
     let mut links = JoinSet::new();
-    let quiet = Quiet::default();
+    let quiet = LogLimit::default();
     loop {
         let accepted = tokio::select! {
             biased;
             Some(refused) = links.join_next() => {
                 if let Ok(Some(refused)) = refused {
-                    core.parts.tally.add(Metric::PeerRefused, 1);
+                    core.parts.counters.add(Metric::PeerRefused, 1);
                     if quiet.allows(Instant::now()) {
                         tracing::warn!("closed a connection to the peer port: {refused}");
                     }
@@ -45,7 +45,7 @@ pub(crate) async fn run(core: Arc<Core>, mut listener: Port) {
             }
         };
         let Ok(permit) = handshakes.clone().try_acquire_owned() else {
-            core.parts.tally.add(Metric::PeerRefused, 1);
+            core.parts.counters.add(Metric::PeerRefused, 1);
             continue;
         };
         let core = core.clone();

@@ -19,33 +19,33 @@ use tokio_util::sync::CancellationToken;
 use super::forward::settle;
 use super::handshake::{self, Dialed, HandshakeError, Reader};
 use crate::links::Writer;
-use crate::members::core::{Core, Refusal, Visitor};
-use crate::members::cut_off;
+use crate::members::core::{Core, PeerHello, Refusal};
+use crate::members::partitions;
 use crate::members::peer::Peer;
 use crate::messages::queue::Acked;
 use crate::routes::Head;
 
-const PAUSES: std::ops::RangeInclusive<Duration> = Duration::from_millis(50)..=Duration::from_secs(1);
+const BACKOFF: std::ops::RangeInclusive<Duration> = Duration::from_millis(50)..=Duration::from_secs(1);
 /// The longest backoff while the peer is not yet down, so that a repaired link can reopen in time.
-const PAUSE_BEFORE_DOWN: Duration = Duration::from_millis(200);
-const OUTBOX: usize = 512;
+const BACKOFF_BEFORE_DOWN: Duration = Duration::from_millis(200);
+const OUTBOX_CAPACITY: usize = 512;
 
-const TURN_BYTES: usize = 256 << 10;
+const MAX_WRITE_BYTES: usize = 256 << 10;
 /// The task yields after a frame with more rows. Acknowledgements share its thread, and would wait for a whole table.
-const TURN_ROWS: usize = 512;
+const YIELD_ROWS: usize = 512;
 
-pub(crate) async fn keep(core: Arc<Core>, peer: Arc<Peer>) {
-    let mut pause = *PAUSES.start();
-    let gone = peer.gone.clone();
+pub(crate) async fn run(core: Arc<Core>, peer: Arc<Peer>) {
+    let mut pause = *BACKOFF.start();
+    let gone = peer.removed.clone();
     loop {
         let began = Instant::now();
         let ended = tokio::select! {
             biased;
             () = gone.cancelled() => {
-                core.unlinked(&peer, String::new(), false, Duration::ZERO, Instant::now());
+                core.on_link_down(&peer, String::new(), false, Duration::ZERO, Instant::now());
                 return;
             }
-            ended = pair(&core, &peer) => ended,
+            ended = run_links(&core, &peer) => ended,
         };
         let is = |kind| matches!(&ended, HandshakeError::Io(error) if error.kind() == kind);
         let is_refused = is(io::ErrorKind::ConnectionRefused);
@@ -53,11 +53,11 @@ pub(crate) async fn keep(core: Arc<Core>, peer: Arc<Peer>) {
         let settings = &core.parts.settings;
         let most = settings.peer_timeout.min(settings.down_after / 2);
         let silence = if is(io::ErrorKind::TimedOut) { most + core.grace() } else { Duration::ZERO };
-        core.unlinked(&peer, format!("the link is closed: {ended}"), is_refused, silence, Instant::now());
+        core.on_link_down(&peer, format!("the link is closed: {ended}"), is_refused, silence, Instant::now());
         {
             let mut status = peer.status.lock();
-            status.objection = ended.objection();
-            status.disowns = match &ended {
+            status.refusal = ended.link_refusal();
+            status.name_refusal = match &ended {
                 HandshakeError::Refused(refused) if refused.reason() == Reason::Namesake => Some(refused.text.clone()),
                 _ => None,
             };
@@ -66,27 +66,27 @@ pub(crate) async fn keep(core: Arc<Core>, peer: Arc<Peer>) {
             && refused.reason() == Reason::OldGeneration
             && refused.generation >= core.generation()
         {
-            core.outlived_tx.send_replace(refused.generation);
+            core.superseded_tx.send_replace(refused.generation);
         }
         if matches!(&ended, HandshakeError::BadProof) {
-            core.parts.tally.add(Metric::PeerRefused, 1);
+            core.parts.counters.add(Metric::PeerRefused, 1);
         }
         tracing::debug!(peer = %peer.name, "the link is closed: {ended}");
         let is_down = peer.status.lock().down_since.is_some();
-        let longest = if is_down { *PAUSES.end() } else { PAUSE_BEFORE_DOWN };
-        pause = if began.elapsed() > *PAUSES.end() { *PAUSES.start() } else { (pause * 2).min(longest) };
+        let longest = if is_down { *BACKOFF.end() } else { BACKOFF_BEFORE_DOWN };
+        pause = if began.elapsed() > *BACKOFF.end() { *BACKOFF.start() } else { (pause * 2).min(longest) };
         tokio::select! {
             biased;
             () = gone.cancelled() => return,
-            () = peer.redial.notified() => pause = *PAUSES.start(),
+            () = peer.redial.notified() => pause = *BACKOFF.start(),
             () = tokio::time::sleep(pause) => {}
         }
     }
 }
 
-async fn pair(core: &Core, peer: &Peer) -> HandshakeError {
+async fn run_links(core: &Core, peer: &Peer) -> HandshakeError {
     let token = CancellationToken::new();
-    *peer.pair.lock() = token.clone();
+    *peer.links_token.lock() = token.clone();
     let key = core.parts.identity.ring().current().id();
     let run = async {
         let opened = tokio::select! {
@@ -96,12 +96,12 @@ async fn pair(core: &Core, peer: &Peer) -> HandshakeError {
             () = token.cancelled() => return Err(io::Error::from(io::ErrorKind::ConnectionAborted).into()),
         };
         let (control, messages) = opened?;
-        let (outbox_tx, outbox_rx) = mpsc::channel(OUTBOX);
-        outbox_tx.try_send(peer.pull(false)).map_err(io::Error::other)?;
+        let (outbox_tx, outbox_rx) = mpsc::channel(OUTBOX_CAPACITY);
+        outbox_tx.try_send(peer.pull_request(false)).map_err(io::Error::other)?;
         peer.pending_requests.connect(outbox_tx);
-        peer.takes_probes.store(false, Ordering::Relaxed);
-        core.note_missed_claims(peer); // the peer's own link to this node may open later
-        core.linked(peer);
+        peer.accepts_probes.store(false, Ordering::Relaxed);
+        core.record_silence(peer); // the peer's own link to this node may open later
+        core.on_link_up(peer);
         let ended: io::Result<()> = tokio::select! {
             biased; // the busiest branch comes late, so that it cannot use up the budget of the others
             ended = write_control(core, peer, control.writer, outbox_rx) => ended,
@@ -126,21 +126,21 @@ async fn open(core: &Core, peer: &Peer) -> Result<(Dialed, Dialed), HandshakeErr
     if *welcome.node != *peer.name {
         return Err(HandshakeError::Io(io::Error::other(format!("`{}` answers at {address}", welcome.node))));
     }
-    let visitor = Visitor {
+    let visitor = PeerHello {
         name: welcome.node.clone(),
         generation: welcome.generation,
         address,
         version: welcome.version.clone(),
     };
-    core.meet(&visitor, Instant::now()).map_err(HandshakeError::Unwanted)?;
+    core.on_hello(&visitor, Instant::now()).map_err(HandshakeError::Rejected)?;
     let messages = handshake::dial_node(core, (&peer.name, address), Link::Messages, session).await?;
     if messages.welcome.generation != welcome.generation || messages.welcome.node != welcome.node {
-        return Err(HandshakeError::Unwanted(Refusal(
+        return Err(HandshakeError::Rejected(Refusal(
             Default::default(),
             "it has restarted in the meantime".to_owned(),
         )));
     }
-    core.hot.flood.takes_ids(peer.slot, messages.welcome.takes_ids);
+    core.hot.flood.set_reads_ids(peer.slot, messages.welcome.takes_ids);
     core.hot.with_queue(peer.slot, |queue| queue.resume(messages.welcome.received));
     Ok((control, messages))
 }
@@ -151,27 +151,27 @@ async fn read_control(core: &Core, peer: &Peer, mut reader: Reader) -> io::Resul
         let Some(mut frame) = core.next_frame(peer, &mut reader).await? else { return Ok(()) };
         let mut has_rows = false;
         loop {
-            core.hear(peer, frame.hlc);
+            core.on_heard(peer, frame.hlc);
             match frame.body.take() {
                 Some(Body::Rows(rows)) => {
-                    let is_large = rows.rows.len() > TURN_ROWS;
-                    apply(core, peer, rows)?;
+                    let is_large = rows.rows.len() > YIELD_ROWS;
+                    apply_rows(core, peer, rows)?;
                     has_rows = true;
                     if is_large {
                         tokio::task::yield_now().await;
                     }
                 }
-                Some(Body::Head(head)) => lease_answered(core, peer, &head),
-                Some(Body::ForwardAck(ack)) => acknowledged(core, peer, &ack),
-                Some(Body::Members(members)) => members_told(core, peer, members),
-                Some(Body::Response(response)) => peer.pending_requests.answered(response),
-                Some(Body::TicketKeys(keys)) => core.take_ticket_keys(peer, &keys),
+                Some(Body::Head(head)) => on_lease_response(core, peer, &head),
+                Some(Body::ForwardAck(ack)) => on_forward_ack(core, peer, &ack),
+                Some(Body::Members(members)) => on_member_list(core, peer, members),
+                Some(Body::Response(response)) => peer.pending_requests.on_response(response),
+                Some(Body::TicketKeys(keys)) => core.on_ticket_keys(peer, &keys),
                 None => {} // from a later version
                 Some(_) => {
                     return Err(io::Error::new(io::ErrorKind::InvalidData, "unexpected frame from the accepting node"));
                 }
             }
-            match reader.take()? {
+            match reader.parse_buffered()? {
                 Some(next) => frame = next,
                 None => break,
             }
@@ -183,25 +183,25 @@ async fn read_control(core: &Core, peer: &Peer, mut reader: Reader) -> io::Resul
     }
 }
 
-pub(crate) fn apply(core: &Core, peer: &Peer, rows: Rows) -> io::Result<()> {
-    core.parts.tally.add(Metric::RowsReceived, rows.rows.len() as u64);
+pub(crate) fn apply_rows(core: &Core, peer: &Peer, rows: Rows) -> io::Result<()> {
+    core.parts.counters.add(Metric::RowsReceived, rows.rows.len() as u64);
     if !rows.snapshot {
-        cut_off::note_withdrawn(core, rows.rows.iter().filter(|row| !row.present).map(|row| row.filter.as_str()));
+        partitions::record_withdrawn(core, rows.rows.iter().filter(|row| !row.present).map(|row| row.filter.as_str()));
     } else if rows.first {
-        cut_off::note_all_withdrawn(core, peer);
+        partitions::record_all_withdrawn(core, peer);
     }
     let applied = {
         let mut remote = peer.remote.lock();
         let applied = remote.apply(rows, &core.index_of(peer));
         if applied.is_err() {
-            remote.distrust(); // the next pair of links requests a snapshot
+            remote.invalidate(); // the next pair of links requests a snapshot
         }
         applied.map(|()| remote.applied())
     };
     match applied {
         Ok(Some(version)) => {
-            let until = peer.lease.lock().applied(Some(version));
-            synced(core, peer, until);
+            let until = peer.lease.lock().on_applied(Some(version));
+            extend_lease(core, peer, until);
             Ok(())
         }
         Ok(None) => {
@@ -216,9 +216,9 @@ pub(crate) fn apply(core: &Core, peer: &Peer, rows: Rows) -> io::Result<()> {
     }
 }
 
-fn synced(core: &Core, peer: &Peer, until: Option<Instant>) {
+fn extend_lease(core: &Core, peer: &Peer, until: Option<Instant>) {
     let Some(until) = until else { return };
-    if !peer.is_returned.load(Ordering::Acquire) {
+    if !peer.has_restarted.load(Ordering::Acquire) {
         core.hot.set_lease(peer.slot, Some(until));
     }
     let is_first = !std::mem::replace(&mut peer.status.lock().was_synced, true);
@@ -227,7 +227,7 @@ fn synced(core: &Core, peer: &Peer, until: Option<Instant>) {
     }
 }
 
-pub(crate) fn lease_answered(core: &Core, peer: &Peer, answer: &proto::peer::Head) {
+pub(crate) fn on_lease_response(core: &Core, peer: &Peer, answer: &proto::peer::Head) {
     let Some(hash) = answer.hash.first_chunk::<16>() else {
         return;
     };
@@ -236,29 +236,29 @@ pub(crate) fn lease_answered(core: &Core, peer: &Peer, answer: &proto::peer::Hea
     }
     let head = Head { version: answer.version, hash: u128::from_be_bytes(*hash) };
     if core.needs_snapshot(peer, answer.generation, head, Instant::now()) {
-        peer.pending_requests.tell(peer.pull(true));
+        peer.pending_requests.try_send(peer.pull_request(true));
         return;
     }
     let applied = peer.remote.lock().applied();
     let length = Duration::from_millis(answer.lease_ms.into());
-    let grace = Duration::from_millis(answer.grace_ms.into()).min(core.longest_grace_of_lease());
-    peer.takes_probes.store(answer.takes_pulses, Ordering::Relaxed);
-    let until = peer.lease.lock().answered(answer.id, head.version, length, grace, applied);
-    synced(core, peer, until);
+    let grace = Duration::from_millis(answer.grace_ms.into()).min(core.max_lease_grace());
+    peer.accepts_probes.store(answer.takes_pulses, Ordering::Relaxed);
+    let until = peer.lease.lock().on_response(answer.id, head.version, length, grace, applied);
+    extend_lease(core, peer, until);
 }
 
-fn acknowledged(core: &Core, peer: &Peer, ack: &ForwardAck) {
-    let (acked, is_relieved) = core.hot.with_queue(peer.slot, |queue| queue.acked(ack));
-    let Acked { settled, doubted } = acked;
-    core.parts.tally.add(Metric::MessagesForwardAcked, (settled.len() + doubted.len()) as u64);
-    core.orphan(&peer.name, doubted);
+fn on_forward_ack(core: &Core, peer: &Peer, ack: &ForwardAck) {
+    let (acked, is_relieved) = core.hot.with_queue(peer.slot, |queue| queue.on_ack(ack));
+    let Acked { settled, in_doubt: doubted } = acked;
+    core.parts.counters.add(Metric::MessagesForwardAcked, (settled.len() + doubted.len()) as u64);
+    core.hold_orphans(&peer.name, doubted);
     settle(&*core.parts.mailboxes, settled);
     if is_relieved {
         core.parts.mailboxes.uncongested();
     }
 }
 
-fn members_told(core: &Core, peer: &Peer, mut members: Members) {
+fn on_member_list(core: &Core, peer: &Peer, mut members: Members) {
     members.members.truncate(2 * PeerSet::CAPACITY); // no cluster is larger
     peer.status.lock().list = members.members.into();
     core.changed.notify_one();
@@ -275,14 +275,14 @@ async fn write_control(
             biased;
             () = peer.rows_applied.notified() => {
                 let applied = peer.remote.lock().applied();
-                if let Some(version) = applied.filter(|_| !core.keeps_ack_back(peer)) {
+                if let Some(version) = applied.filter(|_| !core.defers_ack(peer)) {
                     writer.push(core.parts.clock.now(), Body::RowsAck(RowsAck { version }))?;
                 }
             }
             body = outbox_rx.recv() => {
                 let Some(body) = body else { return Ok(()) };
                 writer.push(core.parts.clock.now(), body)?;
-                while writer.len() < TURN_BYTES
+                while writer.len() < MAX_WRITE_BYTES
                     && let Ok(body) = outbox_rx.try_recv()
                 {
                     writer.push(core.parts.clock.now(), body)?;
@@ -295,7 +295,7 @@ async fn write_control(
 
 /// Writes the messages that the workers have left to this task. See [`crate::links::shared_writer`].
 async fn write_messages(core: &Core, peer: &Peer, writer: Writer) -> io::Result<()> {
-    let outlet = core.hot.outlet(peer.slot);
+    let outlet = core.hot.writer(peer.slot);
     let _opened = outlet.open(writer);
     loop {
         outlet.send(|writer| core.write_next(peer.slot, writer).map(drop)).await?;
@@ -304,7 +304,7 @@ async fn write_messages(core: &Core, peer: &Peer, writer: Writer) -> io::Result<
             queued.await;
             continue;
         }
-        let tick = core.hot.together(Instant::now(), core.parts.settings.link_delay);
+        let tick = core.hot.next_aligned(Instant::now(), core.parts.settings.link_delay);
         if tokio::time::timeout_at(tick, queued).await.is_err() {
             core.hot.with_queue(peer.slot, |queue| queue.batching.tick(Instant::now()));
         }

@@ -7,18 +7,18 @@ use brokerd_base::router::{Outbound, PeerSet, PeerSlot};
 use proto::peer::Message;
 
 use crate::members::core::Core;
-use crate::messages::flood::id_of;
-use crate::routes::gather;
+use crate::messages::flood::node_id;
+use crate::routes::coalesce;
 
 impl Core {
     /// Whether these messages may wait for the next frame, or for the next lease request.
-    pub(crate) fn may_gather(&self, batch: &[Outbound]) -> bool {
+    pub(crate) fn may_batch(&self, batch: &[Outbound]) -> bool {
         let is_guess = |one: &Outbound| one.retained_at == 0 && one.share.as_ref().is_some_and(|share| share.is_guess);
-        !batch.is_empty() && batch.iter().all(is_guess) && gather::is_large(self.hot.up().len())
+        !batch.is_empty() && batch.iter().all(is_guess) && coalesce::should_batch(self.hot.up().len())
     }
 
-    pub(crate) fn send_gathered(&self, peer: PeerSlot) {
-        if self.hot.flood.set_gathered(peer, false) {
+    pub(crate) fn send_batched(&self, peer: PeerSlot) {
+        if self.hot.flood.set_batched(peer, false) {
             self.hot.queued(peer).notify_one();
         }
     }
@@ -36,7 +36,8 @@ impl Core {
 
     /// The other peers that got a message by flooding.
     pub(crate) fn also_flooded(&self, message: &Message) -> Vec<(PeerSlot, Arc<str>)> {
-        let ids: Vec<u64> = message.flooded.iter().map(|name| id_of(name)).chain(message.flooded_ids.clone()).collect();
+        let ids: Vec<u64> =
+            message.flooded.iter().map(|name| node_id(name)).chain(message.flooded_ids.clone()).collect();
         let is_listed = |slot| ids.contains(&self.hot.flood.id(slot));
         let peers = self.peers.lock();
         peers.values().filter(|peer| is_listed(peer.slot)).map(|peer| (peer.slot, peer.name.clone())).collect()

@@ -8,7 +8,7 @@ use std::time::Duration;
 use brokerd_base::metrics::Metric;
 use brokerd_base::registry::{Boxed, Service};
 use brokerd_base::router::{
-    Delivery, ForGroup, Forward, LogEntry, LogRead, Mailboxes, NodeTag, OnDelivered, Outbound, Outcome, PeerSet,
+    Delivery, Forward, GroupDelivery, LogEntry, LogRead, Mailboxes, NodeTag, OnDelivered, Outbound, Outcome, PeerSet,
     PeerSlot, Subscribers, Ticket, Weight,
 };
 use proto::peer::frame::Body;
@@ -16,11 +16,11 @@ use tokio::time::Instant;
 
 use crate::links::Writer;
 use crate::members::core::Core;
-use crate::members::cut_off;
-use crate::messages::batching::Departure;
+use crate::members::partitions;
+use crate::messages::batching::SendTime;
 use crate::messages::inbound;
 use crate::messages::queue::{Batch, Queue, Released};
-use crate::routes::gather;
+use crate::routes::coalesce;
 
 /// Reports settled tickets to their workers, with one call for each worker.
 pub(crate) fn settle(mailboxes: &dyn Mailboxes, mut settled: Vec<(Ticket, Outcome)>) {
@@ -35,25 +35,25 @@ impl Core {
     /// Queues messages. Unless they are urgent, they may wait for the link delay here, and for the commit delay there.
     fn queue_for(&self, peer: PeerSlot, batch: &mut Vec<Outbound>, is_urgent: bool) {
         let delay = self.parts.settings.link_delay;
-        let (count, mut may_gather) = (batch.len() as u64, self.may_gather(batch));
+        let (count, mut may_gather) = (batch.len() as u64, self.may_batch(batch));
         if self.parts.has_replicas && self.hot.held().contains(peer) {
             // The peer's queue would fill and block the publishers of QoS 0, which need no quorum.
             batch.retain(|outbound| outbound.message.qos != mqtt::Qos::AtMostOnce || outbound.ticket.is_some());
-            self.parts.tally.add(Metric::DroppedPeerDown, count - batch.len() as u64);
+            self.parts.counters.add(Metric::DroppedPeerDown, count - batch.len() as u64);
         }
         // Check under the queue's lock whether the peer is up. The queue of a peer that is down is released or offline.
         let (mut released, mut kept) = (Released::default(), 0);
-        let mut departure = Departure::Now;
+        let mut departure = SendTime::Now;
         let (dropped, _) = self.hot.with_queue(peer, |queue| {
             let is_up = self.hot.up().contains(peer);
             if !is_up && !self.parts.sessions_move {
-                kept = queue.keep(batch, &mut released);
+                kept = queue.push_away(batch, &mut released);
             }
             let new = batch.len();
             let dropped = is_up.then(|| queue.push(batch));
             may_gather &= !queue.fills_a_frame();
             if is_urgent {
-                queue.hurry();
+                queue.set_urgent();
             } else if is_up && !delay.is_zero() && !may_gather && !queue.fills_a_frame() {
                 departure = queue.batching.add(new, Instant::now(), delay);
             }
@@ -61,21 +61,21 @@ impl Core {
         });
         let Some(dropped) = dropped else {
             if self.parts.sessions_move {
-                return self.orphan_at(peer, std::mem::take(batch));
+                return self.hold_for_slot(peer, std::mem::take(batch));
             }
-            self.parts.tally.add(Metric::MessagesAway, kept);
-            return self.give_back(released);
+            self.parts.counters.add(Metric::MessagesAway, kept);
+            return self.settle_released(released);
         };
-        self.parts.tally.add(Metric::DroppedPeerQueueFull, dropped);
-        self.parts.tally.add(Metric::MessagesForward, count - dropped);
+        self.parts.counters.add(Metric::DroppedPeerQueueFull, dropped);
+        self.parts.counters.add(Metric::MessagesForward, count - dropped);
         if may_gather {
-            self.hot.flood.set_gathered(peer, true);
+            self.hot.flood.set_batched(peer, true);
             return;
         }
         let needs_task = match departure {
-            Departure::Now => !self.hot.outlet(peer).send_now(|writer| self.write_next(peer, writer)),
-            Departure::NextTick => false,
-            Departure::FirstTick => true,
+            SendTime::Now => !self.hot.writer(peer).send_now(|writer| self.write_next(peer, writer)),
+            SendTime::NextTick => false,
+            SendTime::FirstTick => true,
         };
         if needs_task {
             self.hot.queued(peer).notify_one();
@@ -101,8 +101,8 @@ impl Core {
 
     /// Handles undelivered messages of a failed peer. Publishers stop waiting, except for messages that other members
     /// of shared groups now get.
-    pub(crate) fn give_back(&self, released: Released) {
-        self.parts.tally.add(Metric::DroppedPeerDown, released.lost);
+    pub(crate) fn settle_released(&self, released: Released) {
+        self.parts.counters.add(Metric::DroppedPeerDown, released.lost);
         settle(&*self.parts.mailboxes, released.settled);
         for Outbound { message, ticket, share, .. } in released.for_groups {
             let Some(share) = share else { continue };
@@ -113,7 +113,7 @@ impl Core {
             let again = |group: &Arc<str>| Delivery {
                 message: message.clone(),
                 subscribers: Subscribers::new(),
-                shared: Some(ForGroup { group: group.clone(), key: share.key, hops: share.hops, floor: 0 }),
+                shared: Some(GroupDelivery { group: group.clone(), key: share.key, hops: share.hops, floor: 0 }),
                 publisher: 0,
             };
             self.parts.mailboxes.deliver(0, share.serve.iter().map(again).collect(), Some(done));
@@ -133,7 +133,7 @@ impl Forward for Core {
     fn when_live(&self, version: u64, ticket: Ticket) -> bool {
         let is_live = self.barrier.lock().when_live(version, ticket, Instant::now());
         if !is_live {
-            self.barrier_moved.notify_one();
+            self.barrier_changed.notify_one();
         }
         is_live
     }
@@ -151,7 +151,7 @@ impl Forward for Core {
     }
 
     fn unmet(&self) -> PeerSet {
-        self.hot.unmet()
+        self.hot.unknown()
     }
 
     fn is_logging(&self) -> bool {
@@ -167,7 +167,7 @@ impl Forward for Core {
     }
 
     fn unreachable(&self, version: u64) -> Vec<NodeTag> {
-        cut_off::unreachable(self, version)
+        partitions::unreachable(self, version)
     }
 
     fn read_log(&self, node: NodeTag, after: mqtt::MessageId, filters: Vec<String>) -> Boxed<'_, LogRead> {
@@ -232,11 +232,11 @@ pub(crate) async fn run(core: &Core) {
     // Rows are sent together with the lease responses. A peer needs both to renew its lease.
     let longest = core.lease.min(core.parts.settings.subscribe_timeout);
     let pause = || {
-        let (gap, now) = (gather::gap(core.hot.up().len(), longest), Instant::now());
-        if gap.is_zero() { gap } else { core.hot.together(now, gap) - now }
+        let (gap, now) = (coalesce::flush_interval(core.hot.up().len(), longest), Instant::now());
+        if gap.is_zero() { gap } else { core.hot.next_aligned(now, gap) - now }
     };
     tokio::join!(
-        core.routes.send_off(pause),
+        core.routes.run_flusher(pause),
         run_barrier(core),
         super::probing::run(core),
         super::partition::run(core)
@@ -250,12 +250,12 @@ async fn run_barrier(core: &Core) {
         let now = Instant::now();
         let (settled, next) = core.barrier.lock().settle(now);
         let timed_out = settled.iter().filter(|(_, outcome)| *outcome == Outcome::TimedOut).count();
-        core.parts.tally.add(Metric::SubackTimedOut, timed_out as u64);
+        core.parts.counters.add(Metric::SubackTimedOut, timed_out as u64);
         settle(&*core.parts.mailboxes, settled);
         let pause = next.map_or(IDLE, |next| next.saturating_duration_since(now));
         tokio::select! {
             biased;
-            () = core.barrier_moved.notified() => {}
+            () = core.barrier_changed.notified() => {}
             () = tokio::time::sleep(pause) => {}
         }
     }

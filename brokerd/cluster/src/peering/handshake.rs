@@ -21,8 +21,8 @@ use crate::links::frames::{FrameReader, FrameWriter, MAX_CONTROL, MAX_MESSAGES};
 use crate::links::identity::{Role, exporter};
 use crate::links::port::Incoming;
 use crate::links::{Stream, Writer};
-use crate::members::core::{Core, Refusal, Visitor};
-use crate::members::liveness::Objection;
+use crate::members::core::{Core, PeerHello, Refusal};
+use crate::members::liveness::LinkRefusal;
 use crate::members::peer::Peer;
 use crate::secret::{KeyId, Keys};
 use crate::versions;
@@ -40,7 +40,7 @@ pub(crate) enum HandshakeError {
     #[error("{0}")]
     Io(#[from] io::Error),
     #[error("no answer within {} s", TIMEOUT.as_secs())]
-    Slow,
+    Timeout,
     #[error("it does not speak the peer protocol")]
     NotAPeer,
     #[error("it does not hold the cluster secret")]
@@ -48,7 +48,7 @@ pub(crate) enum HandshakeError {
     #[error("it refused: {}", .0.text)]
     Refused(Refused),
     #[error("refused: {}", .0.1)]
-    Unwanted(Refusal),
+    Rejected(Refusal),
 }
 
 impl From<rustls::Error> for HandshakeError {
@@ -59,12 +59,12 @@ impl From<rustls::Error> for HandshakeError {
 
 impl HandshakeError {
     /// The reason for a missing link, if the other side answered.
-    pub(crate) fn objection(&self) -> Option<Objection> {
+    pub(crate) fn link_refusal(&self) -> Option<LinkRefusal> {
         match self {
-            Self::Refused(refused) => Some(Objection { reason: refused.reason(), is_theirs: true }),
-            Self::Unwanted(Refusal(reason, _)) => Some(Objection { reason: *reason, is_theirs: false }),
-            Self::BadProof => Some(Objection { reason: Reason::Secret, is_theirs: false }),
-            Self::Io(_) | Self::Slow | Self::NotAPeer => None,
+            Self::Refused(refused) => Some(LinkRefusal { reason: refused.reason(), is_remote: true }),
+            Self::Rejected(Refusal(reason, _)) => Some(LinkRefusal { reason: *reason, is_remote: false }),
+            Self::BadProof => Some(LinkRefusal { reason: Reason::Secret, is_remote: false }),
+            Self::Io(_) | Self::Timeout | Self::NotAPeer => None,
         }
     }
 }
@@ -98,7 +98,7 @@ pub(crate) async fn dial_node(
     session: u64,
 ) -> Result<Dialed, HandshakeError> {
     let dialing = async {
-        let (stream, exporter) = open(core, to, link).await?;
+        let (stream, exporter) = connect_tls(core, to, link).await?;
         let (reader, writer) = tokio::io::split(stream);
         let (mut reader, mut writer) = (FrameReader::new(reader), FrameWriter::new(writer));
         let hello = Hello { to: node.to_owned(), ..hello(core, link, session, &exporter) };
@@ -109,22 +109,27 @@ pub(crate) async fn dial_node(
             Some(Body::Refused(refused)) => return Err(HandshakeError::Refused(refused)),
             _ => return Err(HandshakeError::NotAPeer),
         };
-        let proven =
-            core.parts.identity.proven_by(&exporter, Role::Acceptor, &welcome.node, welcome.generation, &welcome.proof);
+        let proven = core.parts.identity.verify_proof(
+            &exporter,
+            Role::Acceptor,
+            &welcome.node,
+            welcome.generation,
+            &welcome.proof,
+        );
         if proven.is_none() {
             return Err(HandshakeError::BadProof);
         }
         if let Err(error) = core.parts.clock.hear(frame.hlc) {
-            return Err(HandshakeError::Unwanted(Refusal(Reason::Clock, error.to_string())));
+            return Err(HandshakeError::Rejected(Refusal(Reason::Clock, error.to_string())));
         }
-        reader.trust(MAX_CONTROL);
+        reader.set_limit(MAX_CONTROL);
         Ok(Dialed { reader, writer, welcome })
     };
-    tokio::time::timeout(TIMEOUT, dialing).await.unwrap_or(Err(HandshakeError::Slow))
+    tokio::time::timeout(TIMEOUT, dialing).await.unwrap_or(Err(HandshakeError::Timeout))
 }
 
 /// Opens a TLS session, and returns it with its exporter.
-async fn open(core: &Core, to: SocketAddr, link: Link) -> Result<(Stream, [u8; 32]), HandshakeError> {
+async fn connect_tls(core: &Core, to: SocketAddr, link: Link) -> Result<(Stream, [u8; 32]), HandshakeError> {
     let user_timeout = (link == Link::Control).then_some(core.parts.settings.peer_timeout);
     if let Some(connecting) = simulation::with(|machine| machine.connect(to, user_timeout)) {
         return Ok((connecting.await?, NO_EXPORTER));
@@ -132,7 +137,7 @@ async fn open(core: &Core, to: SocketAddr, link: Link) -> Result<(Stream, [u8; 3
     let socket = connect(core.parts.settings.bind, to).await?;
     socket.set_nodelay(true)?;
     if let Some(user_timeout) = user_timeout {
-        end_if_silent(&socket, user_timeout)?;
+        set_keepalive(&socket, user_timeout)?;
     }
     let name = ServerName::try_from("brokerd").map_err(io::Error::other)?;
     let stream = TlsConnector::from(core.parts.identity.client.clone()).connect(name, socket).await?;
@@ -141,7 +146,7 @@ async fn open(core: &Core, to: SocketAddr, link: Link) -> Result<(Stream, [u8; 3
 }
 
 /// Accepts a TLS session, and returns it with its exporter and its source address.
-async fn secure(core: &Core, incoming: Incoming) -> Result<(Stream, [u8; 32], IpAddr), HandshakeError> {
+async fn accept_tls(core: &Core, incoming: Incoming) -> Result<(Stream, [u8; 32], IpAddr), HandshakeError> {
     let socket = match incoming {
         Incoming::Tcp(socket) => socket,
         Incoming::Simulated((stream, from)) => return Ok((stream, NO_EXPORTER, from.ip())),
@@ -155,7 +160,7 @@ async fn secure(core: &Core, incoming: Incoming) -> Result<(Stream, [u8; 32], Ip
 
 /// Lets the kernel detect a dead connection, even while datagrams still arrive. Keepalives wake neither process. Not
 /// for the messages link, where a busy peer may read nothing for longer.
-fn end_if_silent(socket: &TcpStream, patience: Duration) -> io::Result<()> {
+fn set_keepalive(socket: &TcpStream, patience: Duration) -> io::Result<()> {
     const SECOND: Duration = Duration::from_secs(1); // the kernel counts whole seconds
     let socket = SockRef::from(socket);
     socket.set_tcp_keepalive(&TcpKeepalive::new().with_time(patience.max(SECOND)).with_interval(SECOND))?;
@@ -174,7 +179,7 @@ async fn connect(bound: SocketAddr, to: SocketAddr) -> io::Result<TcpStream> {
 }
 
 fn hello(core: &Core, link: Link, session: u64, exporter: &[u8; 32]) -> Hello {
-    let own = core.own.lock().clone();
+    let own = core.local.lock().clone();
     let identity = &core.parts.identity;
     let proof = identity.proof(identity.ring().current(), exporter, Role::Dialer, &identity.node, own.generation);
     Hello {
@@ -194,26 +199,26 @@ fn hello(core: &Core, link: Link, session: u64, exporter: &[u8; 32]) -> Hello {
 
 /// Accepts a connection. Returns `None` after a successful probe.
 pub(crate) async fn admit(core: &Core, socket: Incoming) -> Result<Option<Admitted>, HandshakeError> {
-    tokio::time::timeout(TIMEOUT, admit_unhurried(core, socket)).await.unwrap_or(Err(HandshakeError::Slow))
+    tokio::time::timeout(TIMEOUT, admit_inner(core, socket)).await.unwrap_or(Err(HandshakeError::Timeout))
 }
 
-async fn admit_unhurried(core: &Core, socket: Incoming) -> Result<Option<Admitted>, HandshakeError> {
-    let (stream, exporter, from) = secure(core, socket).await?;
+async fn admit_inner(core: &Core, socket: Incoming) -> Result<Option<Admitted>, HandshakeError> {
+    let (stream, exporter, from) = accept_tls(core, socket).await?;
     let (reader, writer) = tokio::io::split(stream);
     let (mut reader, mut writer) = (FrameReader::new(reader), FrameWriter::new(writer));
     let frame = reader.next().await?.ok_or(HandshakeError::NotAPeer)?;
     let Some(Body::Hello(hello)) = frame.body else {
         return Err(HandshakeError::NotAPeer);
     };
-    let outcome = match check(core, &hello, &exporter, frame.hlc) {
-        Ok(by) => enter(core, &hello, from).await.map(|entered| (by, entered)),
+    let outcome = match authenticate(core, &hello, &exporter, frame.hlc) {
+        Ok(by) => register_link(core, &hello, from).await.map(|entered| (by, entered)),
         Err(refusal) => Err(refusal),
     };
     let (by, entered) = match outcome {
         Ok(admitted) => admitted,
         Err(Refusal(reason, text)) => {
             if reason == Reason::Secret {
-                core.refused_stranger(from, Instant::now());
+                core.record_wrong_secret(from, Instant::now());
             }
             let seen = core.peer(&hello.node).filter(|_| reason == Reason::OldGeneration);
             // A node recognises its own generation, and thus that it has dialed itself.
@@ -225,13 +230,13 @@ async fn admit_unhurried(core: &Core, socket: Incoming) -> Result<Option<Admitte
                 generation: seen.map_or(own, |peer| peer.status.lock().generation),
             };
             writer.send(core.parts.clock.now(), Body::Refused(refused)).await?;
-            return Err(HandshakeError::Unwanted(Refusal(reason, text)));
+            return Err(HandshakeError::Rejected(Refusal(reason, text)));
         }
     };
     let generation = core.generation();
     // Use the peer's secret, because the peer may not yet have the one that this node uses.
     let proof = core.parts.identity.proof(&by, &exporter, Role::Acceptor, &core.parts.identity.node, generation);
-    let received = entered.as_ref().map_or(0, |(peer, _)| peer.received.lock().taken(hello.generation));
+    let received = entered.as_ref().map_or(0, |(peer, _)| peer.received.lock().resume_point(hello.generation));
     let welcome = Welcome {
         node: core.parts.identity.node.clone(),
         generation,
@@ -245,14 +250,14 @@ async fn admit_unhurried(core: &Core, socket: Incoming) -> Result<Option<Admitte
     let Some((peer, permit)) = entered else {
         return Ok(None);
     };
-    reader.trust(if hello.link() == Link::Messages { MAX_MESSAGES } else { MAX_CONTROL });
+    reader.set_limit(if hello.link() == Link::Messages { MAX_MESSAGES } else { MAX_CONTROL });
     let (link, generation, key) = (hello.link(), hello.generation, by.id());
     Ok(Some(Admitted { peer, link, generation, key, permit, reader, writer }))
 }
 
 /// Checks whether a hello is from a member of the cluster, and returns the secret that it proves. An unauthenticated
 /// node learns only why it is refused.
-fn check(core: &Core, hello: &Hello, exporter: &[u8; 32], stamp: u64) -> Result<Keys, Refusal> {
+fn authenticate(core: &Core, hello: &Hello, exporter: &[u8; 32], stamp: u64) -> Result<Keys, Refusal> {
     if hello.cluster != core.parts.identity.cluster {
         return Err(Refusal(
             Reason::Cluster,
@@ -261,11 +266,11 @@ fn check(core: &Core, hello: &Hello, exporter: &[u8; 32], stamp: u64) -> Result<
     }
     let is_named = !hello.node.is_empty() && hello.node.len() <= MAX_NAME;
     let identity = &core.parts.identity;
-    let proven = identity.proven_by(exporter, Role::Dialer, &hello.node, hello.generation, &hello.proof);
+    let proven = identity.verify_proof(exporter, Role::Dialer, &hello.node, hello.generation, &hello.proof);
     let Some(by) = proven.filter(|_| is_named) else {
         return Err(Refusal(Reason::Secret, "it has another cluster secret".to_owned()));
     };
-    if let Err(why) = versions::agree(core.parts.settings.protocol, hello.protocol, hello.oldest) {
+    if let Err(why) = versions::negotiate(core.parts.settings.protocol, hello.protocol, hello.oldest) {
         return Err(Refusal(Reason::Protocol, format!("`{}`: {why}", hello.node)));
     }
     if let Err(error) = core.parts.clock.hear(stamp) {
@@ -275,7 +280,7 @@ fn check(core: &Core, hello: &Hello, exporter: &[u8; 32], stamp: u64) -> Result<
     Ok(by)
 }
 
-async fn enter(
+async fn register_link(
     core: &Core,
     hello: &Hello,
     from: IpAddr,
@@ -289,9 +294,9 @@ async fn enter(
     if !hello.to.is_empty() && hello.to != core.parts.identity.node {
         return Ok(None);
     }
-    core.takes_part()?;
+    core.check_active()?;
     let address = address_of(hello, from)?;
-    let visitor = Visitor {
+    let visitor = PeerHello {
         name: hello.node.clone(),
         generation: hello.generation,
         address,
@@ -301,8 +306,8 @@ async fn enter(
         core.refuse_same_name(&visitor, Instant::now())?;
         return Ok(None);
     }
-    let peer = core.meet(&visitor, Instant::now())?;
-    let entered = peer.fence.enter(hello.link(), hello.generation, hello.session).await;
+    let peer = core.on_hello(&visitor, Instant::now())?;
+    let entered = peer.fence.admit(hello.link(), hello.generation, hello.session).await;
     let permit = entered.ok_or_else(|| Refusal(Reason::OldSession, "a newer link replaced this one".to_owned()))?;
     Ok(Some((peer, permit)))
 }
@@ -326,7 +331,7 @@ mod tests {
     use super::*;
 
     /// The source address that a peer listening at `to` sees for a node bound to `bound`.
-    async fn seen(bound: &str, to: &str) -> IpAddr {
+    async fn source_address(bound: &str, to: &str) -> IpAddr {
         let peer = tokio::net::TcpListener::bind(to).await.unwrap();
         let _dialed = connect(bound.parse().unwrap(), peer.local_addr().unwrap()).await.unwrap();
         peer.accept().await.unwrap().1.ip()
@@ -334,14 +339,14 @@ mod tests {
 
     #[tokio::test]
     async fn dial_uses_the_bound_address() {
-        assert_eq!(seen("127.0.0.2:7946", "127.0.0.3:0").await.to_string(), "127.0.0.2");
-        assert_eq!(seen("127.0.0.3:7946", "127.0.0.2:0").await.to_string(), "127.0.0.3");
+        assert_eq!(source_address("127.0.0.2:7946", "127.0.0.3:0").await.to_string(), "127.0.0.2");
+        assert_eq!(source_address("127.0.0.3:7946", "127.0.0.2:0").await.to_string(), "127.0.0.3");
     }
 
     #[tokio::test]
     async fn unusable_source_address_is_left_to_kernel() {
-        assert_eq!(seen("0.0.0.0:7946", "127.0.0.3:0").await.to_string(), "127.0.0.1");
-        assert_eq!(seen("192.0.2.1:7946", "127.0.0.3:0").await.to_string(), "127.0.0.1");
-        assert_eq!(seen("[::1]:7946", "127.0.0.3:0").await.to_string(), "127.0.0.1");
+        assert_eq!(source_address("0.0.0.0:7946", "127.0.0.3:0").await.to_string(), "127.0.0.1");
+        assert_eq!(source_address("192.0.2.1:7946", "127.0.0.3:0").await.to_string(), "127.0.0.1");
+        assert_eq!(source_address("[::1]:7946", "127.0.0.3:0").await.to_string(), "127.0.0.1");
     }
 }

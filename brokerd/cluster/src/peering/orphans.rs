@@ -17,22 +17,22 @@ use tokio::time::Instant;
 
 use super::forward::settle;
 use crate::MemberState;
-use crate::links::asks::Kind;
 use crate::links::frames::MAX_BODY;
+use crate::links::requests::Kind;
 use crate::members::core::Core;
 use crate::members::peer::Peer;
 use crate::messages::inbound;
 use crate::messages::queue::Released;
 
 /// Limits for the messages of one request. A larger message gets its own request.
-const FRAME: usize = 1024;
+const FRAME_MESSAGES: usize = 1024;
 const FRAME_BYTES: usize = 256 << 10;
 /// The deadline for a node to store them.
 const TIMEOUT: Duration = Duration::from_secs(5);
 
 fn next_frame(left: &mut Peekable<impl Iterator<Item = Outbound>>) -> Vec<Outbound> {
     let (mut frame, mut bytes) = (Vec::new(), 0);
-    while frame.len() < FRAME
+    while frame.len() < FRAME_MESSAGES
         && let Some(outbound) = left.next_if(|next| bytes == 0 || bytes + next.message.heap_size() <= FRAME_BYTES)
     {
         bytes += outbound.message.heap_size();
@@ -42,13 +42,13 @@ fn next_frame(left: &mut Peekable<impl Iterator<Item = Outbound>>) -> Vec<Outbou
 }
 
 /// Marks the end of a rematch when dropped.
-struct UnderWay<'a>(&'a Core, &'a Arc<str>);
+struct RematchGuard<'a>(&'a Core, &'a Arc<str>);
 
-impl Drop for UnderWay<'_> {
+impl Drop for RematchGuard<'_> {
     fn drop(&mut self) {
         let mut orphans = self.0.orphans.lock();
         if let Some(held) = orphans.get_mut(self.1) {
-            held.under_way = 0;
+            held.in_progress = 0;
             if held.messages.is_empty() {
                 orphans.remove(self.1);
             }
@@ -57,26 +57,26 @@ impl Drop for UnderWay<'_> {
 }
 
 impl Core {
-    pub(crate) fn orphan(&self, node: &Arc<str>, left: Vec<Outbound>) {
+    pub(crate) fn hold_orphans(&self, node: &Arc<str>, left: Vec<Outbound>) {
         if !left.is_empty() {
             self.orphans.lock().entry(node.clone()).or_default().messages.extend(left);
         }
     }
 
     /// Holds messages for a peer that has just failed.
-    pub(crate) fn orphan_at(&self, slot: PeerSlot, left: Vec<Outbound>) {
+    pub(crate) fn hold_for_slot(&self, slot: PeerSlot, left: Vec<Outbound>) {
         let name = self.all_peers().into_iter().find(|peer| peer.slot == slot).map(|peer| peer.name.clone());
         let left = left.into_iter().filter(|outbound| outbound.message.qos != mqtt::Qos::AtMostOnce).collect();
         match name {
-            Some(name) => self.orphan(&name, left),
-            None => self.refuse(left),
+            Some(name) => self.hold_orphans(&name, left),
+            None => self.refuse_messages(left),
         }
     }
 
-    pub(crate) fn orphaned(&self) -> Vec<Arc<str>> {
+    pub(crate) fn orphaned_nodes(&self) -> Vec<Arc<str>> {
         let held = self.hot.held();
         let peers = self.all_peers();
-        let is_open = |peer: &&Arc<Peer>| held.contains(peer.slot) || peer.is_returned.load(Ordering::Acquire);
+        let is_open = |peer: &&Arc<Peer>| held.contains(peer.slot) || peer.has_restarted.load(Ordering::Acquire);
         let mut names: Vec<Arc<str>> = peers.iter().filter(is_open).map(|peer| peer.name.clone()).collect();
         names.extend(self.orphans.lock().keys().cloned());
         names.sort_unstable();
@@ -85,21 +85,21 @@ impl Core {
     }
 
     /// The messages that are kept for failed nodes, or for the new owners of their sessions.
-    pub(crate) fn kept_count(&self) -> u64 {
+    pub(crate) fn backlog_count(&self) -> u64 {
         let orphans = self.orphans.lock(); // messages move there from the queue
-        let queued = |peer: Arc<Peer>| self.hot.with_queue(peer.slot, |queue| queue.of_away().count()).0;
+        let queued = |peer: Arc<Peer>| self.hot.with_queue(peer.slot, |queue| queue.backlog().count()).0;
         let queued: usize = self.all_peers().into_iter().map(queued).sum();
-        (queued + orphans.values().map(|held| held.under_way + held.messages.len()).sum::<usize>()) as u64
+        (queued + orphans.values().map(|held| held.in_progress + held.messages.len()).sum::<usize>()) as u64
     }
 
     /// Refuses the held messages, because no node took over the sessions in time.
-    pub(crate) fn give_up(&self, node: &str) {
+    pub(crate) fn refuse_orphans(&self, node: &str) {
         let left = self.orphans.lock().remove(node).unwrap_or_default();
-        self.refuse(left.messages);
+        self.refuse_messages(left.messages);
     }
 
-    fn refuse(&self, left: Vec<Outbound>) {
-        self.parts.tally.add(Metric::DroppedPeerDown, left.len() as u64);
+    fn refuse_messages(&self, left: Vec<Outbound>) {
+        self.parts.counters.add(Metric::DroppedPeerDown, left.len() as u64);
         let tickets = left.into_iter().filter_map(|outbound| outbound.ticket).map(|ticket| (ticket, Outcome::Full));
         settle(&*self.parts.mailboxes, tickets.collect());
     }
@@ -111,21 +111,21 @@ impl Core {
             self.drop_peer(&peer);
         }
 
-        let returned = self.returned(node);
+        let returned = self.restarted_peer(node);
         let held = self.orphans.lock().get_mut(node).map(|held| {
-            held.under_way = held.messages.len();
+            held.in_progress = held.messages.len();
             (std::mem::replace(&mut held.since, Instant::now()), std::mem::take(&mut held.messages))
         });
         if held.is_none() && returned.is_none() {
             return;
         }
-        let _under_way = UnderWay(self, node);
+        let _under_way = RematchGuard(self, node);
         let (since, messages) = held.unwrap_or_else(|| (Instant::now(), Vec::new()));
         let mut left = messages.into_iter().peekable();
         while left.peek().is_some() {
             // A node that has taken over sessions may have failed too. Its sessions will move on or return.
-            if let Some(other) = self.other_that_is_gone(node) {
-                return self.orphan(&other, left.collect());
+            if let Some(other) = self.other_failed_peer(node) {
+                return self.hold_orphans(&other, left.collect());
             }
             let frame = next_frame(&mut left);
             // No link can ever carry this message to other nodes. Later messages must not wait for it.
@@ -140,7 +140,7 @@ impl Core {
                 (held.since, held.messages) = (since, frame.into_iter().chain(left).chain(later).collect());
                 return;
             } else {
-                self.refuse(frame);
+                self.refuse_messages(frame);
             }
         }
         if let Some(peer) = returned {
@@ -149,9 +149,9 @@ impl Core {
     }
 
     /// The peer if it has restarted and serves again.
-    fn returned(&self, node: &str) -> Option<Arc<Peer>> {
+    fn restarted_peer(&self, node: &str) -> Option<Arc<Peer>> {
         let is_returned = |peer: &Arc<Peer>| {
-            peer.is_returned.load(Ordering::Acquire) && peer.status.lock().state(&peer.name) == MemberState::Up
+            peer.has_restarted.load(Ordering::Acquire) && peer.status.lock().state(&peer.name) == MemberState::Up
         };
         self.peer(node).filter(is_returned)
     }
@@ -168,13 +168,13 @@ impl Core {
         if let Some(owners) = owners {
             owners.end_turns().await;
         }
-        self.trust(peer);
+        self.clear_in_doubt(peer);
     }
 
     /// From now on, messages accepted by the peer are not also forwarded to other nodes.
-    pub(crate) fn trust(&self, peer: &Peer) {
-        self.hot.with_queue(peer.slot, |queue| queue.doubt(false));
-        peer.is_returned.store(false, Ordering::Release);
+    pub(crate) fn clear_in_doubt(&self, peer: &Peer) {
+        self.hot.with_queue(peer.slot, |queue| queue.set_in_doubt(false));
+        peer.has_restarted.store(false, Ordering::Release);
     }
 
     /// Completes when every CONNECT now in progress on any node has ended, or a node does not answer in time. Messages
@@ -183,7 +183,7 @@ impl Core {
         self.rematch_wave(&Bytes::new(), &[]).await;
     }
 
-    fn other_that_is_gone(&self, node: &str) -> Option<Arc<str>> {
+    fn other_failed_peer(&self, node: &str) -> Option<Arc<str>> {
         let held = self.hot.held();
         let mut peers = self.all_peers().into_iter();
         peers.find(|peer| held.contains(peer.slot) && *peer.name != *node).map(|peer| peer.name.clone())
@@ -195,7 +195,7 @@ impl Core {
         let mut released = Released::default();
         frame.into_iter().for_each(|outbound| released.add(outbound, mqtt::Qos::ExactlyOnce));
         released.lost = 0; // the plain subscribers have just got the messages
-        self.give_back(released);
+        self.settle_released(released);
     }
 
     async fn rematch_frame(&self, frame: &[Outbound]) -> bool {
@@ -221,18 +221,18 @@ impl Core {
             if self.hot.up().contains(peer.slot) && !held.contains(peer.slot) {
                 let body = body.clone();
                 asked.spawn(brokerd_base::boxed(async move {
-                    peer.pending_requests.ask(&peer.name, Kind::Rematch, body, TIMEOUT).await
+                    peer.pending_requests.request(&peer.name, Kind::Rematch, body, TIMEOUT).await
                 }));
             }
         }
-        let mut is_kept = self.rematch_here(own.to_vec()).await;
+        let mut is_kept = self.rematch_local(own.to_vec()).await;
         while let Some(answer) = asked.join_next().await {
             is_kept &= matches!(answer, Ok(Ok(answer)) if *answer == [1]);
         }
         is_kept
     }
 
-    async fn rematch_here(&self, messages: Vec<SharedMessage>) -> bool {
+    async fn rematch_local(&self, messages: Vec<SharedMessage>) -> bool {
         let owners = self.handlers.read().claims.upgrade().and_then(|claims| claims.owners());
         match owners {
             Some(owners) => owners.rematched(messages).await,
@@ -246,7 +246,7 @@ impl Core {
         let now = self.time();
         let read = |sent| inbound::decode(sent, now, self.parts.max_packet_size()).ok().map(Arc::new);
         let messages: Vec<SharedMessage> = forward.messages.iter().filter_map(read).collect();
-        let is_kept = messages.len() == forward.messages.len() && self.rematch_here(messages).await;
+        let is_kept = messages.len() == forward.messages.len() && self.rematch_local(messages).await;
         Bytes::from_static(if is_kept { &[1] } else { &[0] })
     }
 }
@@ -256,7 +256,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_question_ends_by_its_messages_and_by_their_bytes() {
+    fn frames_are_limited_by_count_and_bytes() {
         let sizes = |payloads: &[usize]| {
             let outbound = |size: &usize| {
                 let message = Arc::new(mqtt::Message::new("t", &[], &vec![0; *size]));

@@ -13,17 +13,17 @@ use prost::Message;
 use proto::claims::Mark;
 use tokio::time::{Instant, sleep};
 
-use crate::links::asks::Kind;
 use crate::links::frames::MAX_BODY;
+use crate::links::requests::Kind;
 use crate::members::core::Core;
-use crate::members::cut_off;
+use crate::members::partitions;
 use crate::members::peer::Peer;
 use crate::messages::inbound;
 
 /// The entries that one request compares with its filters.
-const SCAN: usize = 4_096;
+const SCAN_ENTRIES: usize = 4_096;
 const MAX_FILTERS: usize = 64;
-const PAGE: usize = 256;
+const PAGE_ENTRIES: usize = 256;
 const PAGE_BYTES: usize = 256 << 10;
 /// Leaves room for the other fields of a page with one message.
 const MAX_MESSAGE: usize = MAX_BODY - 1_024;
@@ -65,7 +65,7 @@ pub(super) async fn run(core: &Core) {
         log.set_complete();
         loop {
             sleep(POLL_INTERVAL).await;
-            if core.all_peers().iter().any(|peer| cut_off::is_cut_off(core, peer)) {
+            if core.all_peers().iter().any(|peer| partitions::is_partitioned(core, peer)) {
                 log.start(Instant::now());
             } else if log.end_if_unused(Instant::now()) {
                 break;
@@ -94,7 +94,7 @@ fn log_unacknowledged(core: &Core) {
 }
 
 /// Refuses until this node has the routes of the peer. Messages after the end of the log then reach it as usual.
-pub(super) fn answer(core: &Core, peer: &Peer, body: Bytes) -> Option<Bytes> {
+pub(super) fn handle_read(core: &Core, peer: &Peer, body: Bytes) -> Option<Bytes> {
     let request = Request::decode(body).ok().filter(|_| core.hot.is_in_sync(peer.slot, Instant::now()))?;
     let (entries, next) = select(core, from_wire(request.after?)?, &request.filters)?;
     let outbound =
@@ -106,9 +106,9 @@ pub(super) fn answer(core: &Core, peer: &Peer, body: Bytes) -> Option<Bytes> {
 }
 
 fn select(core: &Core, mut after: MessageId, filters: &[String]) -> Option<(Vec<LogEntry>, Option<MessageId>)> {
-    cut_off::start_log_if_flooding(core);
+    partitions::start_log_if_flooding(core);
     let wants_all = !(1..=MAX_FILTERS).contains(&filters.len());
-    let count = if wants_all { PAGE } else { SCAN };
+    let count = if wants_all { PAGE_ENTRIES } else { SCAN_ENTRIES };
     let (entries, mut dropped) = core.partition_log.read(after, count, Instant::now())?;
     let (mut page, mut bytes, mut has_more) = (Vec::new(), 0, entries.len() == count);
     for entry in entries {
@@ -116,7 +116,7 @@ fn select(core: &Core, mut after: MessageId, filters: &[String]) -> Option<(Vec<
         if wants_all || filters.iter().any(|filter| topic::matches(filter, entry.message.topic())) {
             if size > MAX_MESSAGE {
                 dropped += 1;
-            } else if page.is_empty() || page.len() < PAGE && bytes + size <= PAGE_BYTES {
+            } else if page.is_empty() || page.len() < PAGE_ENTRIES && bytes + size <= PAGE_BYTES {
                 bytes += size;
                 page.push(entry);
             } else {
@@ -127,7 +127,7 @@ fn select(core: &Core, mut after: MessageId, filters: &[String]) -> Option<(Vec<
         after = position;
     }
     if dropped > 0 {
-        core.parts.tally.add(Metric::DroppedPeerDown, dropped);
+        core.parts.counters.add(Metric::DroppedPeerDown, dropped);
         tracing::warn!(
             dropped,
             "sessions that moved in a partition may miss messages beyond `cluster.offline_queue`, or of 8 MiB or more"
@@ -145,7 +145,7 @@ pub(super) async fn read(core: &Core, node: NodeTag, after: MessageId, filters: 
         return LogRead::Unreachable;
     };
     let request = Request { after: Some(to_wire(after)), filters }.encode_to_vec().into();
-    let answer = peer.pending_requests.ask(&peer.name, Kind::PartitionLog, request, READ_TIMEOUT).await;
+    let answer = peer.pending_requests.request(&peer.name, Kind::PartitionLog, request, READ_TIMEOUT).await;
     match answer.ok().and_then(|body| decode(core, body, after)) {
         Some(page) => page,
         None if core.silence(&peer) < core.parts.settings.peer_timeout => LogRead::NotYet,
@@ -163,8 +163,8 @@ fn decode(core: &Core, body: Bytes, after: MessageId) -> Option<LogRead> {
     for (sent, position) in page.messages.iter().zip(page.positions) {
         match inbound::decode(sent, core.time(), core.parts.max_packet_size()) {
             Ok(message) => entries.push(LogEntry::new(from_wire(position)?, Arc::new(message), sent.publisher_key)),
-            Err(inbound::BadMessage::TooLarge(_)) => core.parts.tally.add(Metric::DeliveryDroppedTooLarge, 1),
-            Err(_) => core.parts.tally.add(Metric::PublishError, 1),
+            Err(inbound::BadMessage::TooLarge(_)) => core.parts.counters.add(Metric::DeliveryDroppedTooLarge, 1),
+            Err(_) => core.parts.counters.add(Metric::PublishError, 1),
         }
     }
     Some(LogRead::Page(entries, next))

@@ -12,22 +12,26 @@ use tokio::time::Instant;
 use super::{dial, serve, silence};
 use crate::members::core::Core;
 use crate::members::peer::Peer;
-use crate::routes::gather;
-use crate::routes::lease::Question;
+use crate::routes::coalesce;
+use crate::routes::lease::LeaseRequest;
 
 /// In a large cluster, datagrams are read in batches. The batch delay is the lease divided by this.
-const GATHER: u32 = 20;
+const BATCH_DIVISOR: u32 = 20;
 
 /// Sends each linked peer its lease request when it is due, and detects silent peers. Runs until it is dropped.
 pub(crate) async fn run(core: &Core) {
     loop {
         if let Some(probes) = core.probes.read().upgrade() {
-            probes.gather_for(if gather::is_large(core.hot.up().len()) { core.lease / GATHER } else { Duration::ZERO });
+            probes.set_batch_delay(if coalesce::should_batch(core.hot.up().len()) {
+                core.lease / BATCH_DIVISOR
+            } else {
+                Duration::ZERO
+            });
         }
         let (now, peers) = (Instant::now(), core.all_peers());
         peers.iter().for_each(|peer| core.wake_if_silent(peer));
-        let look = core.hot.together(now, silence::POLL_INTERVAL);
-        let next = peers.iter().filter_map(|peer| core.ask_if_due(peer, now)).fold(look, Instant::min);
+        let look = core.hot.next_aligned(now, silence::POLL_INTERVAL);
+        let next = peers.iter().filter_map(|peer| core.poll_lease(peer, now)).fold(look, Instant::min);
         drop(peers);
         tokio::time::timeout_at(next, core.link_opened.notified()).await.ok();
     }
@@ -35,39 +39,39 @@ pub(crate) async fn run(core: &Core) {
 
 impl Core {
     /// Returns when the next request is due. `None` without a link.
-    fn ask_if_due(&self, peer: &Peer, now: Instant) -> Option<Instant> {
-        let due = peer.asking.lock().due?;
+    fn poll_lease(&self, peer: &Peer, now: Instant) -> Option<Instant> {
+        let due = peer.lease_poll.lock().due?;
         if now < due {
             return Some(due);
         }
         let settings = &self.parts.settings;
         let longest = settings.peer_timeout.min(settings.claim_timeout) / 4; // half of it counts as silence
-        let Question { id, is_late, pause, answer_within } = peer.lease.lock().ask(now, longest);
-        let due = self.hot.together(now, pause);
+        let LeaseRequest { id, is_late, pause, answer_within } = peer.lease.lock().request(now, longest);
+        let due = self.hot.next_aligned(now, pause);
         let (unanswered, owes_ack) = {
-            let mut asking = peer.asking.lock();
+            let mut asking = peer.lease_poll.lock();
             asking.due = asking.due.map(|_| due);
             (asking.unanswered.take(), std::mem::take(&mut asking.owes_ack))
         };
-        let head = unanswered.map(|id| serve::head(self, peer, id));
-        let in_datagram = !is_late && peer.takes_probes.load(Ordering::Relaxed);
+        let head = unanswered.map(|id| serve::grant_lease(self, peer, id));
+        let in_datagram = !is_late && peer.accepts_probes.load(Ordering::Relaxed);
         let probe = in_datagram.then_some((id, answer_within));
         let is_sent = (probe.is_some() || head.is_some()) && self.send_probe(peer, probe, head);
         if !(in_datagram && is_sent) {
-            peer.pending_requests.tell(Body::Probe(Probe { id, sent_ms: peer.pending_requests.sent_ms() }));
+            peer.pending_requests.try_send(Body::Probe(Probe { id, sent_ms: peer.pending_requests.sent_ms() }));
             let applied = peer.remote.lock().applied();
             if let Some(version) = applied.filter(|_| owes_ack) {
-                peer.pending_requests.tell(Body::RowsAck(RowsAck { version }));
+                peer.pending_requests.try_send(Body::RowsAck(RowsAck { version }));
             }
         }
-        self.send_gathered(peer.slot);
+        self.send_batched(peer.slot);
         Some(due)
     }
 
     /// Whether the acknowledgement of new rows is sent with the next lease request.
-    pub(crate) fn keeps_ack_back(&self, peer: &Peer) -> bool {
-        let gap = gather::gap(self.hot.up().len(), peer.lease.lock().length());
-        peer.asking.lock().keep_ack_back(gap, Instant::now())
+    pub(crate) fn defers_ack(&self, peer: &Peer) -> bool {
+        let gap = coalesce::flush_interval(self.hot.up().len(), peer.lease.lock().length());
+        peer.lease_poll.lock().defer_ack(gap, Instant::now())
     }
 
     fn send_probe(&self, peer: &Peer, question: Option<(u64, Duration)>, head: Option<Head>) -> bool {
@@ -93,21 +97,21 @@ impl Core {
         if peer.status.lock().generation != datagram.generation || self.is_fenced(&datagram.node, datagram.generation) {
             return true;
         }
-        self.hear(&peer, datagram.hlc);
+        self.on_heard(&peer, datagram.hlc);
         if let Some(head) = &datagram.head {
-            dial::lease_answered(self, &peer, head);
+            dial::on_lease_response(self, &peer, head);
         }
         if let Some(Applied { version, .. }) =
             datagram.applied.filter(|applied| applied.generation == self.generation())
         {
-            peer.asking.lock().takes_acks = true;
-            serve::rows_acknowledged(self, &peer, version);
+            peer.lease_poll.lock().accepts_acks = true;
+            serve::on_rows_ack(self, &peer, version);
         }
         let within = Duration::from_millis(datagram.answer_within_ms.into());
         if let Some(Probe { id, .. }) = datagram.probe
-            && !peer.asking.lock().keep_back(id, within, Instant::now())
+            && !peer.lease_poll.lock().defer_response(id, within, Instant::now())
         {
-            self.send_probe(&peer, None, Some(serve::head(self, &peer, id)));
+            self.send_probe(&peer, None, Some(serve::grant_lease(self, &peer, id)));
         }
         true
     }

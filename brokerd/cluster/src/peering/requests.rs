@@ -10,7 +10,7 @@ use proto::peer::{CopyTaken, Request, Response};
 use tokio::time::Instant;
 
 use super::retained;
-use crate::links::asks::Kind;
+use crate::links::requests::Kind;
 use crate::members::core::Core;
 use crate::members::handlers::Handlers;
 use crate::members::peer::Peer;
@@ -18,7 +18,7 @@ use crate::{AskError, claims};
 
 /// Answers a request within its deadline. Refuses it if its kind has no handler, the deadline passes, or the answer is
 /// too long for a link.
-pub(crate) async fn answer(handlers: Handlers, core: &Core, peer: &Peer, request: Request) -> Response {
+pub(crate) async fn dispatch(handlers: Handlers, core: &Core, peer: &Peer, request: Request) -> Response {
     let refused = Response { id: request.id, refused: true, ..Response::default() };
     let work = async {
         match request.kind {
@@ -30,7 +30,7 @@ pub(crate) async fn answer(handlers: Handlers, core: &Core, peer: &Peer, request
             kind if kind == Kind::Retained as u32 => retained::answer(core, peer, request.body).await,
             kind if kind == Kind::Rematch as u32 => Some(handlers.core.upgrade()?.on_rematch(request.body).await),
             kind if kind == Kind::Identities as u32 => Some(handlers.identities.as_ref()?.answer(request.body).await),
-            kind if kind == Kind::PartitionLog as u32 => super::partition::answer(core, peer, request.body),
+            kind if kind == Kind::PartitionLog as u32 => super::partition::handle_read(core, peer, request.body),
             // Without a clear refusal, the old node holds its acknowledgements back for seconds at each attempt.
             kind if kind == Kind::Copies as u32 => {
                 Some(CopyTaken { full: true, ..CopyTaken::default() }.encode_to_vec().into())
@@ -48,7 +48,7 @@ pub(crate) async fn answer(handlers: Handlers, core: &Core, peer: &Peer, request
 }
 
 /// The longest time that a move waits for a failed link. It leaves the client half of the default `mqtt.connect_timeout`.
-const LINK_RETURNS: Duration = Duration::from_secs(5);
+const RELINK_TIMEOUT: Duration = Duration::from_secs(5);
 
 pub(crate) struct ClaimLinks(pub(crate) Weak<Core>);
 
@@ -57,28 +57,28 @@ impl claims::Peers for ClaimLinks {
         let (peer, node) = (self.0.upgrade().and_then(|core| core.peer(node)), node.to_owned());
         Box::pin(async move {
             match peer {
-                Some(peer) => peer.pending_requests.ask(&node, Kind::Claims, body, deadline).await,
+                Some(peer) => peer.pending_requests.request(&node, Kind::Claims, body, deadline).await,
                 None => Err(AskError::NotUp(node)),
             }
         })
     }
 
     fn strain(&self) -> Duration {
-        self.0.upgrade().map_or(Duration::ZERO, |core| core.strain())
+        self.0.upgrade().map_or(Duration::ZERO, |core| core.request_grace())
     }
 
     fn is_linked(&self, node: &str) -> bool {
         let peer = self.0.upgrade().and_then(|core| core.peer(node));
-        peer.is_some_and(|peer| peer.status.lock().gone_since.is_none())
+        peer.is_some_and(|peer| peer.status.lock().unlinked_since.is_none())
     }
 
     fn may_answer(&self, node: &str) -> bool {
         let Some(core) = self.0.upgrade() else { return false };
-        let may_wait = !core.own.lock().stops_soon;
+        let may_wait = !core.local.lock().stops_soon;
         core.peer(node).is_some_and(|peer| {
             let status = peer.status.lock();
-            let is_brief = |since: Instant| may_wait && since.elapsed() < LINK_RETURNS && status.down_since.is_none();
-            status.gone_since.is_none_or(|since| is_brief(since) && status.is_cut_off(node))
+            let is_brief = |since: Instant| may_wait && since.elapsed() < RELINK_TIMEOUT && status.down_since.is_none();
+            status.unlinked_since.is_none_or(|since| is_brief(since) && status.is_partitioned(node))
         })
     }
 
@@ -87,7 +87,7 @@ impl claims::Peers for ClaimLinks {
     }
 
     fn is_draining(&self) -> bool {
-        self.0.upgrade().is_some_and(|core| core.own.lock().is_draining)
+        self.0.upgrade().is_some_and(|core| core.local.lock().is_draining)
     }
 
     fn has_ended(&self, node: &str) -> bool {
@@ -100,7 +100,7 @@ impl claims::Peers for ClaimLinks {
                 return core.service() != Service::Serving;
             }
             let is_down = |peer: &Arc<Peer>| peer.status.lock().down_since.is_some();
-            core.all_peers().iter().any(|peer| is_down(peer) && !core.is_over(&peer.name))
+            core.all_peers().iter().any(|peer| is_down(peer) && !core.is_long_gone(&peer.name))
         })
     }
 
@@ -108,9 +108,9 @@ impl claims::Peers for ClaimLinks {
         const POLL_INTERVAL: Duration = Duration::from_millis(2);
         let Some(core) = self.0.upgrade() else { return Box::pin(std::future::ready(())) };
         let Some(peer) = core.peer(node) else { return Box::pin(std::future::ready(())) };
-        core.partition_log.note_move(Instant::now());
+        core.partition_log.record_move(Instant::now());
         Box::pin(async move {
-            let mark = core.hot.with_queue(peer.slot, |queue| queue.mark()).0;
+            let mark = core.hot.with_queue(peer.slot, |queue| queue.position()).0;
             while !core.hot.with_queue(peer.slot, |queue| queue.is_past(mark)).0 {
                 tokio::time::sleep(POLL_INTERVAL).await;
             }
@@ -120,18 +120,18 @@ impl claims::Peers for ClaimLinks {
 
 impl Core {
     /// Reports that a peer was silent.
-    pub(crate) fn note_missed_claims(&self, peer: &Peer) {
+    pub(crate) fn record_silence(&self, peer: &Peer) {
         if let Some(claims) = self.handlers.read().claims.upgrade() {
-            claims.note_silence_of(&peer.name);
+            claims.record_silence_of(&peer.name);
         }
     }
 
     /// Reports that a request arrived after its deadline.
-    pub(crate) fn note_late(&self, request: &Request) {
+    pub(crate) fn record_late(&self, request: &Request) {
         if request.kind == Kind::Claims as u32
             && let Some(claims) = self.handlers.read().claims.upgrade()
         {
-            claims.note_late(request.body.clone());
+            claims.record_late_request(request.body.clone());
         }
     }
 }

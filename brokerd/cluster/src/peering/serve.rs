@@ -21,21 +21,21 @@ use tokio::time::Instant;
 use super::handshake::{Admitted, Reader};
 use super::requests;
 use crate::links::Writer;
-use crate::links::asks::IN_FLIGHT;
-use crate::links::late::Lateness;
+use crate::links::lateness::Lateness;
+use crate::links::requests::MAX_IN_FLIGHT;
 use crate::members::core::Core;
 use crate::members::peer::Peer;
-use crate::messages::inbound::{BadMessage, Here, Incoming};
+use crate::messages::inbound::{BadMessage, Incoming, LocalContext};
 use crate::messages::{inbound, replica};
 use crate::routes::Feed;
 
-const OUTBOX: usize = IN_FLIGHT + 64;
+const OUTBOX_CAPACITY: usize = MAX_IN_FLIGHT + 64;
 /// A request with a shorter delay is newer than anything that its sender has decided alone.
 const DELAYED_MS: u32 = 100;
 /// How long a delayed request waits, so that the link is first read to its end.
 const READ_AHEAD: Duration = Duration::from_millis(5);
 /// Limit for the bytes in one write, so that a lease answer never waits behind many rows.
-const TURN_BYTES: usize = 256 << 10;
+const MAX_WRITE_BYTES: usize = 256 << 10;
 
 /// Serves a link until it ends or a newer one replaces it.
 pub(crate) async fn serve(core: Arc<Core>, admitted: Admitted) {
@@ -44,9 +44,9 @@ pub(crate) async fn serve(core: Arc<Core>, admitted: Admitted) {
         if link == proto::peer::Link::Messages {
             // Keep the writer, although nothing is sent on this link.
             let _writer = writer;
-            messages(&core, &peer, generation, reader).await
+            serve_messages(&core, &peer, generation, reader).await
         } else {
-            control(&core, &peer, reader, writer).await
+            serve_control(&core, &peer, reader, writer).await
         }
     };
     let ended = tokio::select! {
@@ -67,8 +67,8 @@ struct ControlOutbox {
     outbox_tx: mpsc::Sender<Body>,
 }
 
-async fn control(core: &Arc<Core>, peer: &Arc<Peer>, reader: Reader, writer: Writer) -> io::Result<()> {
-    let (outbox_tx, outbox_rx) = mpsc::channel(OUTBOX);
+async fn serve_control(core: &Arc<Core>, peer: &Arc<Peer>, reader: Reader, writer: Writer) -> io::Result<()> {
+    let (outbox_tx, outbox_rx) = mpsc::channel(OUTBOX_CAPACITY);
     let outbox = ControlOutbox { feed: Mutex::default(), pulled: Notify::new(), outbox_tx };
     peer.has_hung_up.store(false, Ordering::Relaxed);
     let ended = tokio::select! {
@@ -90,21 +90,21 @@ async fn read_control(
 ) -> io::Result<()> {
     let mut answering = JoinSet::new();
     let mut lateness = Lateness::new(Instant::now());
-    core.note_missed_claims(peer);
+    core.record_silence(peer);
     loop {
         let Some(frame) = core.next_frame(peer, &mut reader).await? else { return Ok(()) };
-        core.hear(peer, frame.hlc);
+        core.on_heard(peer, frame.hlc);
         while answering.try_join_next().is_some() {}
         match frame.body {
             Some(Body::Probe(probe)) => {
-                lateness.of(probe.sent_ms, Instant::now());
+                lateness.measure(probe.sent_ms, Instant::now());
                 // If the answer does not fit, the peer gets no lease and floods.
-                outbox.outbox_tx.try_send(Body::Head(head(core, peer, probe.id))).ok();
+                outbox.outbox_tx.try_send(Body::Head(grant_lease(core, peer, probe.id))).ok();
             }
             Some(Body::Pull(pull)) => start_feed(core, peer, &pull, outbox),
-            Some(Body::RowsAck(ack)) => rows_acknowledged(core, peer, ack.version),
+            Some(Body::RowsAck(ack)) => on_rows_ack(core, peer, ack.version),
             Some(Body::Request(request)) => {
-                let late_ms = lateness.of(request.sent_ms, Instant::now());
+                let late_ms = lateness.measure(request.sent_ms, Instant::now());
                 answer_request(core, peer, request, late_ms, outbox, &mut answering);
             }
             None => {} // from a later version
@@ -118,28 +118,28 @@ async fn read_control(
 /// Answers a lease request. Records the version before the peer can know it (cluster-traps 1). Both happen under the
 /// barrier's lock, so that a SUBACK sees either this answer or a later one with its version. Until the stored sessions
 /// are restored, the routes are incomplete. The answer then has no generation and only shows that this node is alive.
-pub(crate) fn head(core: &Core, peer: &Peer, id: u64) -> Head {
+pub(crate) fn grant_lease(core: &Core, peer: &Peer, id: u64) -> Head {
     if !core.parts.mailboxes.is_open() {
         return Head { id, hash: vec![0; 16].into(), ..Head::default() };
     }
-    let grace = core.grace_of_lease();
+    let grace = core.lease_grace();
     let head = {
         let mut barrier = core.barrier.lock();
         let head = core.routes.head();
-        barrier.told(peer.slot, head.version, grace, Instant::now());
+        barrier.record_grant(peer.slot, head.version, grace, Instant::now());
         head
     };
     let hash = head.hash.to_be_bytes().to_vec().into();
     let [lease_ms, grace_ms] = [core.lease, grace].map(|time| u32::try_from(time.as_millis()).unwrap_or_default());
-    core.parts.tally.add(Metric::LeaseProlonged, u64::from(grace_ms > 0));
+    core.parts.counters.add(Metric::LeaseProlonged, u64::from(grace_ms > 0));
     let takes_pulses = core.probes.read().strong_count() > 0;
     Head { id, generation: core.generation(), version: head.version, hash, lease_ms, takes_pulses, grace_ms }
 }
 
-pub(crate) fn rows_acknowledged(core: &Core, peer: &Peer, version: u64) {
+pub(crate) fn on_rows_ack(core: &Core, peer: &Peer, version: u64) {
     let version = version.min(core.routes.head().version);
-    if core.barrier.lock().peer(peer.slot).acked(version) {
-        core.barrier_moved.notify_one();
+    if core.barrier.lock().peer(peer.slot).on_ack(version) {
+        core.barrier_changed.notify_one();
     }
 }
 
@@ -150,7 +150,7 @@ fn start_feed(core: &Core, peer: &Peer, pull: &Pull, outbox: &ControlOutbox) {
     *outbox.feed.lock() = Some(feed);
     outbox.pulled.notify_one();
     // The peer's links may have opened after those of this node. It forwards its retained messages only from now on.
-    core.compare_soon(peer);
+    core.schedule_retained_sync(peer);
 }
 
 fn answer_request(
@@ -165,9 +165,9 @@ fn answer_request(
     // Refuse a late claim. Its claimant has already decided alone, and the claim would evict the current owner of the
     // client id.
     if request.deadline_ms == 0 {
-        core.note_late(&request);
+        core.record_late(&request);
     }
-    if request.deadline_ms == 0 || answering.len() >= IN_FLIGHT {
+    if request.deadline_ms == 0 || answering.len() >= MAX_IN_FLIGHT {
         let refused = Response { id: request.id, refused: true, ..Response::default() };
         outbox.outbox_tx.try_send(Body::Response(refused)).ok();
         return;
@@ -179,7 +179,7 @@ fn answer_request(
         if late_ms >= DELAYED_MS {
             tokio::time::sleep(READ_AHEAD).await;
         }
-        let response = requests::answer(handlers, &core, &peer, request).await;
+        let response = requests::dispatch(handlers, &core, &peer, request).await;
         outbox_tx.send(Body::Response(response)).await.ok();
     }));
 }
@@ -194,7 +194,7 @@ async fn write_control(
     let (mut departures_rx, mut list_rx) = (core.routes.watch(), core.list_tx.subscribe());
     let mut tickets_rx = core.parts.tickets.made();
     list_rx.mark_changed();
-    peer.received.lock().tell_again();
+    peer.received.lock().resend_acks();
     writer.push(core.parts.clock.now(), core.ticket_keys())?;
     let mut is_over = false;
     loop {
@@ -202,7 +202,7 @@ async fn write_control(
         while let Ok(body) = outbox_rx.try_recv() {
             writer.push(stamp, body)?;
         }
-        let news = peer.received.lock().news();
+        let news = peer.received.lock().next_ack();
         if let Some(ack) = news {
             writer.push(stamp, Body::ForwardAck(ack))?;
         }
@@ -212,14 +212,14 @@ async fn write_control(
             writer.push(stamp, Body::Members(proto::peer::Members { members }))?;
         }
         departures_rx.mark_unchanged();
-        while writer.len() < TURN_BYTES {
+        while writer.len() < MAX_WRITE_BYTES {
             let rows = outbox.feed.lock().as_mut().and_then(|feed| core.routes.next(feed));
             let Some(rows) = rows else { break };
-            core.parts.tally.add(Metric::RowsSent, rows.rows.len() as u64);
+            core.parts.counters.add(Metric::RowsSent, rows.rows.len() as u64);
             writer.push(stamp, Body::Rows(rows))?;
         }
         if !writer.is_flushed() {
-            let is_full = writer.len() >= TURN_BYTES;
+            let is_full = writer.len() >= MAX_WRITE_BYTES;
             writer.flush().await?;
             if is_full {
                 tokio::task::yield_now().await; // the socket may take a whole table without blocking
@@ -237,7 +237,7 @@ async fn write_control(
                 Some(body) => writer.push(stamp, body)?,
                 None => return Ok(()),
             },
-            () = peer.carried_out.notified() => {}
+            () = peer.processed.notified() => {}
             () = outbox.pulled.notified() => {}
             changed = list_rx.changed() => changed.map(|()| list_rx.mark_changed()).map_err(io::Error::other)?,
             changed = departures_rx.changed() => changed.map_err(io::Error::other)?,
@@ -245,9 +245,9 @@ async fn write_control(
     }
 }
 
-async fn messages(core: &Core, peer: &Arc<Peer>, generation: u64, mut reader: Reader) -> io::Result<()> {
+async fn serve_messages(core: &Core, peer: &Arc<Peer>, generation: u64, mut reader: Reader) -> io::Result<()> {
     while let Some(frame) = reader.next().await? {
-        core.hear(peer, frame.hlc);
+        core.on_heard(peer, frame.hlc);
         let Some(Body::Forward(forward)) = frame.body else {
             return Err(io::Error::new(io::ErrorKind::InvalidData, "unexpected frame on the messages link"));
         };
@@ -262,15 +262,15 @@ async fn messages(core: &Core, peer: &Arc<Peer>, generation: u64, mut reader: Re
 }
 
 fn receive(core: &Core, peer: &Arc<Peer>, generation: u64, forward: &Forward) {
-    if !peer.received.lock().take(generation, forward.number, forward.ack) {
+    if !peer.received.lock().accept(generation, forward.number, forward.ack) {
         return;
     }
-    core.parts.tally.add(Metric::MessagesForwardReceived, forward.messages.len() as u64);
+    core.parts.counters.add(Metric::MessagesForwardReceived, forward.messages.len() as u64);
     let (now, max_packet_size) = (core.time(), core.parts.max_packet_size());
     let mut messages = Vec::with_capacity(forward.messages.len());
     for sent in &forward.messages {
         match inbound::decode(sent, now, max_packet_size) {
-            Ok(message) if was_seen(core, &message, sent) => {}
+            Ok(message) if is_duplicate(core, &message, sent) => {}
             Ok(message) => {
                 let message = Arc::new(message);
                 if brokerd_base::registry::is_will(message.id) && !sent.only_groups && sent.hops == 0 {
@@ -280,11 +280,11 @@ fn receive(core: &Core, peer: &Arc<Peer>, generation: u64, forward: &Forward) {
             }
             Err(bad) => {
                 if sent.stamp != 0 {
-                    core.replica.cannot_take(&peer.name, sent, &bad);
+                    core.replica.reject(&peer.name, sent, &bad);
                 }
                 let is_large = matches!(bad, BadMessage::TooLarge(_));
                 let metric = if is_large { Metric::DeliveryDroppedTooLarge } else { Metric::PublishError };
-                core.parts.tally.add(metric, 1);
+                core.parts.counters.add(metric, 1);
                 tracing::debug!(peer = %peer.name, "dropped a message: {bad}");
             }
         }
@@ -300,9 +300,9 @@ fn receive(core: &Core, peer: &Arc<Peer>, generation: u64, forward: &Forward) {
                 let why = if is_full { Why::Full } else { Why::StoreDown };
                 received.refuse(generation, number, count, why);
             }
-            received.done(generation, number);
+            received.mark_done(generation, number);
             drop(received);
-            carried_out.carried_out.notify_one();
+            carried_out.processed.notify_one();
         }
     });
     if forward.may_wait {
@@ -311,17 +311,19 @@ fn receive(core: &Core, peer: &Arc<Peer>, generation: u64, forward: &Forward) {
     // Retain before delivery, so that later subscribers find the message (cluster-traps 15).
     let retained = messages.iter().filter(|incoming| incoming.message.retain && incoming.sent.stamp != 0);
     let retained = retained.map(|incoming| replica::change(&incoming.message, incoming.sent.stamp));
-    core.replica.take(retained, Some(done.clone()));
-    let here = Here { index: &core.parts.index, mailboxes: &*core.parts.mailboxes, own: &core.parts.identity.node };
+    core.replica.apply(retained, Some(done.clone()));
+    let here =
+        LocalContext { index: &core.parts.index, mailboxes: &*core.parts.mailboxes, node: &core.parts.identity.node };
     inbound::deliver(&messages, &here, |sent| core.also_flooded(sent), &done);
 }
 
 /// Whether this node has already seen a will (cluster-traps 13). The will's node may have seemed dead and sent it too.
 /// Deliveries for members of shared groups do not count.
-fn was_seen(core: &Core, message: &mqtt::Message, sent: &proto::peer::Message) -> bool {
+fn is_duplicate(core: &Core, message: &mqtt::Message, sent: &proto::peer::Message) -> bool {
     let is_whole = brokerd_base::registry::is_sent_once(message.id) && !sent.only_groups && sent.hops == 0;
     let claims = if is_whole { core.handlers.read().claims.upgrade() } else { None };
-    let Some(claims) = claims.filter(|claims| !brokerd_base::registry::Elsewhere::is_first_copy(&**claims, message.id))
+    let Some(claims) =
+        claims.filter(|claims| !brokerd_base::registry::ClusterRegistry::is_first_copy(&**claims, message.id))
     else {
         return false;
     };

@@ -12,7 +12,7 @@ use crate::members::core::Core;
 use crate::members::peer::Peer;
 
 /// After a stall of this node, signs of life may still be unread. It waits this much longer for them.
-const UNREAD: Duration = Duration::from_millis(100);
+const READ_GRACE: Duration = Duration::from_millis(100);
 /// The longest time between two calls of [`Core::wake_if_silent`].
 pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
@@ -35,7 +35,7 @@ impl Core {
             if was_over && is_over {
                 return Err(io::ErrorKind::TimedOut.into());
             }
-            let left = patience.saturating_sub(silence).max(UNREAD);
+            let left = patience.saturating_sub(silence).max(READ_GRACE);
             tokio::select! {
                 biased;
                 frame = &mut next => return frame,

@@ -6,32 +6,32 @@ use std::time::Duration;
 use crate::members::core::Core;
 
 /// The deadline for the remaining messages.
-const DRAINING: Duration = Duration::from_secs(1);
+const DRAIN_TIMEOUT: Duration = Duration::from_secs(1);
 /// The deadline for all peers to learn about the stop.
-const TELLING: Duration = Duration::from_millis(500);
+const NOTIFY_TIMEOUT: Duration = Duration::from_millis(500);
 const POLL_INTERVAL: Duration = Duration::from_millis(5);
 
 impl Core {
     /// Call this after all clients are disconnected and their wills are sent.
-    pub(crate) async fn farewell(&self) {
+    pub(crate) async fn shut_down(&self) {
         self.drain_for_stop().await;
-        if tokio::time::timeout(TELLING, self.announce_stop()).await.is_err() {
-            tracing::warn!("not all peers learned within {} ms that this node is stopping", TELLING.as_millis());
+        if tokio::time::timeout(NOTIFY_TIMEOUT, self.announce_stop()).await.is_err() {
+            tracing::warn!("not all peers learned within {} ms that this node is stopping", NOTIFY_TIMEOUT.as_millis());
         }
     }
 
     pub(crate) async fn drain_for_stop(&self) {
-        if tokio::time::timeout(DRAINING, self.drained()).await.is_err() {
+        if tokio::time::timeout(DRAIN_TIMEOUT, self.await_drained()).await.is_err() {
             tracing::warn!(
                 "stopping although peers have not acknowledged all messages within {} s",
-                DRAINING.as_secs()
+                DRAIN_TIMEOUT.as_secs()
             );
         }
     }
 
     /// Completes when wills and messages for shared groups have reached the peers that are up. The executors of wills
     /// must also know which wills were sent or deleted. They send all others as soon as this node is down.
-    async fn drained(&self) {
+    async fn await_drained(&self) {
         let claims = self.handlers.read().claims.upgrade();
         if let Some(claims) = claims {
             claims.await_reports().await;
@@ -43,14 +43,14 @@ impl Core {
 
     /// Informs each peer on the link that the peer dialed. The peer then closes this link.
     async fn announce_stop(&self) {
-        self.own.lock().has_stopped = true;
+        self.local.lock().has_stopped = true;
         let peers = self.all_peers();
         for peer in &peers {
-            peer.gone.cancel(); // stop the links that this node dialed
+            peer.removed.cancel(); // stop the links that this node dialed
         }
         self.changed.notify_one();
         for peer in &peers {
-            peer.fence.ended().await;
+            peer.fence.await_closed().await;
         }
     }
 }

@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use brokerd_base::tickets::Given;
+use brokerd_base::tickets::ExportedKey;
 use proto::peer::frame::Body;
 use proto::peer::{TicketKey, TicketKeys};
 use tokio::time::Instant;
@@ -13,7 +13,7 @@ use crate::members::peer::Peer;
 
 impl Core {
     pub(crate) fn ticket_keys(&self) -> Body {
-        let key = |key: Given| TicketKey {
+        let key = |key: ExportedKey| TicketKey {
             name: key.name.to_vec().into(),
             secret: key.secret.to_vec().into(),
             age_ms: u64::try_from(key.age.as_millis()).unwrap_or(u64::MAX),
@@ -22,15 +22,15 @@ impl Core {
         Body::TicketKeys(TicketKeys { keys: keys.into_iter().map(key).collect() })
     }
 
-    pub(crate) fn take_ticket_keys(&self, peer: &Peer, told: &TicketKeys) {
-        self.parts.tickets.take(&peer.name, read(told), Instant::now());
+    pub(crate) fn on_ticket_keys(&self, peer: &Peer, told: &TicketKeys) {
+        self.parts.tickets.take(&peer.name, decode(told), Instant::now());
     }
 }
 
 /// Ignores invalid keys. Their tickets only cost a full handshake.
-pub(crate) fn read(told: &TicketKeys) -> impl Iterator<Item = Given> {
+pub(crate) fn decode(told: &TicketKeys) -> impl Iterator<Item = ExportedKey> {
     told.keys.iter().filter_map(|key| {
         let (name, secret) = (key.name[..].try_into().ok()?, <[u8; 32]>::try_from(&key.secret[..]).ok()?);
-        Some(Given { name, secret: secret.into(), age: Duration::from_millis(key.age_ms) })
+        Some(ExportedKey { name, secret: secret.into(), age: Duration::from_millis(key.age_ms) })
     })
 }

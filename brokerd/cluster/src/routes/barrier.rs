@@ -7,7 +7,7 @@ use std::time::Duration;
 use brokerd_base::router::{Outcome, PeerSlot, Ticket};
 use tokio::time::Instant;
 
-use super::lease::Answers;
+use super::lease::Grants;
 
 /// The waiting tickets, and the versions that each peer was granted and has acknowledged. Tickets wait at most
 /// `timeout` plus the grace of a lease. A session has one SUBACK waiting for each SUBSCRIBE.
@@ -16,9 +16,9 @@ pub(crate) struct Barrier {
     timeout: Duration,
     lease: Duration,
     /// No ticket times out before this, because a peer may hold a lease with a grace.
-    earliest: Option<Instant>,
+    min_deadline: Option<Instant>,
     /// By slot, up to the highest one used.
-    peers: Vec<Answers>,
+    peers: Vec<Grants>,
     /// By version and number, because several tickets may wait for one version.
     waiting: BTreeMap<(u64, u64), Ticket>,
     /// In order of arrival, which is also the order of deadlines.
@@ -29,41 +29,41 @@ pub(crate) struct Barrier {
 impl Barrier {
     pub(crate) fn new(timeout: Duration, lease: Duration) -> Self {
         let (peers, waiting, deadlines) = (Vec::new(), BTreeMap::new(), VecDeque::new());
-        Self { timeout, lease, earliest: None, peers, waiting, deadlines, next: 0 }
+        Self { timeout, lease, min_deadline: None, peers, waiting, deadlines, next: 0 }
     }
 
     /// Records that a peer gets a lease for a version.
-    pub(crate) fn told(&mut self, slot: PeerSlot, version: u64, grace: Duration, now: Instant) {
-        self.peer(slot).told(version, grace, now);
+    pub(crate) fn record_grant(&mut self, slot: PeerSlot, version: u64, grace: Duration, now: Instant) {
+        self.peer(slot).record_grant(version, grace, now);
         if !grace.is_zero() {
-            self.earliest = self.earliest.max(Some(now + self.timeout + grace));
+            self.min_deadline = self.min_deadline.max(Some(now + self.timeout + grace));
         }
     }
 
-    pub(crate) fn peer(&mut self, slot: PeerSlot) -> &mut Answers {
+    pub(crate) fn peer(&mut self, slot: PeerSlot) -> &mut Grants {
         let place = usize::from(slot.0);
         if place >= self.peers.len() {
-            self.peers.resize_with(place + 1, || Answers::new(self.lease));
+            self.peers.resize_with(place + 1, || Grants::new(self.lease));
         }
         &mut self.peers[place]
     }
 
     /// Returns whether a version is live already. Otherwise the ticket waits.
     pub(crate) fn when_live(&mut self, version: u64, ticket: Ticket, now: Instant) -> bool {
-        if version <= self.live(now).0 {
+        if version <= self.live_version(now).0 {
             return true;
         }
         let key = (version, self.next);
         self.next += 1;
         self.waiting.insert(key, ticket);
-        self.deadlines.push_back(((now + self.timeout).max(self.earliest.unwrap_or(now)), key));
+        self.deadlines.push_back(((now + self.timeout).max(self.min_deadline.unwrap_or(now)), key));
         false
     }
 
     /// Returns the finished tickets, and the latest time for the next check.
     pub(crate) fn settle(&mut self, now: Instant) -> (Vec<(Ticket, Outcome)>, Option<Instant>) {
         let mut settled = Vec::new();
-        let (live, change) = self.live(now);
+        let (live, change) = self.live_version(now);
         while let Some(entry) = self.waiting.first_entry() {
             if entry.key().0 > live {
                 break;
@@ -89,8 +89,8 @@ impl Barrier {
         self.waiting.is_empty()
     }
 
-    fn live(&mut self, now: Instant) -> (u64, Option<Instant>) {
-        let all = self.peers.iter_mut().map(|peer| peer.live(now));
+    fn live_version(&mut self, now: Instant) -> (u64, Option<Instant>) {
+        let all = self.peers.iter_mut().map(|peer| peer.live_version(now));
         all.fold((u64::MAX, None), |(live, change), (version, at)| {
             (live.min(version), [change, at].into_iter().flatten().min())
         })
@@ -110,20 +110,20 @@ mod tests {
     fn barrier(now: Instant) -> Barrier {
         let mut barrier = Barrier::new(Duration::from_millis(500), Duration::from_millis(400));
         for slot in [A, B] {
-            barrier.told(slot, 9, Duration::ZERO, now);
+            barrier.record_grant(slot, 9, Duration::ZERO, now);
         }
         barrier
     }
 
     #[test]
-    fn a_ticket_waits_for_every_peer_and_is_settled_by_the_last() {
+    fn ticket_waits_for_every_peer() {
         let now = Instant::now();
         let mut barrier = barrier(now);
         assert!(barrier.when_live(9, ticket(1), now));
         assert!(!barrier.when_live(10, ticket(2), now));
-        barrier.peer(A).acked(10);
+        barrier.peer(A).on_ack(10);
         assert_eq!(barrier.settle(now).0, []);
-        barrier.peer(B).acked(12);
+        barrier.peer(B).on_ack(12);
         assert_eq!(barrier.settle(now).0, [(ticket(2), Outcome::Done)]);
         assert!(barrier.is_idle());
     }
@@ -134,8 +134,8 @@ mod tests {
         let mut barrier = barrier(now);
         assert!(!barrier.when_live(10, ticket(1), now));
         assert!(!barrier.when_live(10, ticket(2), now), "the row did not change, but no peer has it yet");
-        barrier.peer(A).acked(10);
-        barrier.peer(B).acked(10);
+        barrier.peer(A).on_ack(10);
+        barrier.peer(B).on_ack(10);
         assert_eq!(barrier.settle(now).0, [(ticket(1), Outcome::Done), (ticket(2), Outcome::Done)]);
     }
 
@@ -144,7 +144,7 @@ mod tests {
         let now = Instant::now();
         let mut barrier = barrier(now);
         assert!(!barrier.when_live(10, ticket(1), now));
-        barrier.peer(A).acked(10);
+        barrier.peer(A).on_ack(10);
         let (none, next) = barrier.settle(now);
         assert_eq!((none, next), (Vec::new(), Some(now + Duration::from_millis(450))));
         let later = now + Duration::from_millis(450);
@@ -155,7 +155,7 @@ mod tests {
     fn ticket_outwaits_a_lease_with_grace() {
         let (now, ms) = (Instant::now(), Duration::from_millis);
         let mut barrier = barrier(now);
-        barrier.told(A, 9, ms(3_000), now);
+        barrier.record_grant(A, 9, ms(3_000), now);
         assert!(!barrier.when_live(10, ticket(1), now));
         assert_eq!(barrier.settle(now + ms(3_449)).0, []);
         assert_eq!(barrier.settle(now + ms(3_450)).0, [(ticket(1), Outcome::Done)]);
@@ -167,7 +167,7 @@ mod tests {
         let mut barrier = barrier(now);
         assert!(!barrier.when_live(10, ticket(1), now));
         let later = now + Duration::from_millis(500);
-        barrier.told(A, 9, Duration::ZERO, later);
+        barrier.record_grant(A, 9, Duration::ZERO, later);
         assert_eq!(barrier.settle(later).0, [(ticket(1), Outcome::TimedOut)]);
     }
 }

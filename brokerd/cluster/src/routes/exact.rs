@@ -13,25 +13,25 @@ use super::peer_index::PeerIndex;
 use super::sum::RouteSum;
 
 /// Limit for fingerprints that await the confirmation. Beyond it, a new snapshot is better.
-const LEAVING: usize = 65_536;
+const MAX_PENDING_REMOVALS: usize = 65_536;
 
 #[derive(Debug, Default)]
-pub(super) struct Exact {
+pub(super) struct ExactFilters {
     filters: usize,
     /// The sum of the filters' digests.
     hash: u128,
     /// The fingerprints that several filters share, with the number of additional filters.
-    further: HashMap<Fingerprint, u32>,
+    collisions: HashMap<Fingerprint, u32>,
     is_unconfirmed: bool,
     /// Fingerprints to remove from the index once the counts are confirmed.
-    leaving: HashSet<Fingerprint>,
+    to_remove: HashSet<Fingerprint>,
     /// The fingerprints of an incomplete snapshot.
     listed: HashSet<Fingerprint>,
     /// The sum of the fingerprints that the index should have.
     sum: u64,
 }
 
-impl Exact {
+impl ExactFilters {
     pub(super) const fn len(&self) -> usize {
         self.filters
     }
@@ -41,7 +41,7 @@ impl Exact {
     }
 
     pub(super) fn is_full(&self) -> bool {
-        self.leaving.len() > LEAVING
+        self.to_remove.len() > MAX_PENDING_REMOVALS
     }
 
     pub(super) fn begin_snapshot(&mut self) {
@@ -49,43 +49,43 @@ impl Exact {
     }
 
     /// Adds a filter of a snapshot, which contains each filter once.
-    pub(super) fn list(&mut self, filter: &str, fingerprint: Fingerprint, index: &PeerIndex<'_>) {
-        self.put(fingerprint, index);
+    pub(super) fn add_from_snapshot(&mut self, filter: &str, fingerprint: Fingerprint, index: &PeerIndex<'_>) {
+        self.index_insert(fingerprint, index);
         if !self.listed.insert(fingerprint) {
-            *self.further.entry(fingerprint).or_default() += 1;
+            *self.collisions.entry(fingerprint).or_default() += 1;
         }
         self.count(filter);
     }
 
     pub(super) fn end_snapshot(&mut self, index: &PeerIndex<'_>) {
         let listed = std::mem::take(&mut self.listed);
-        index.whole.retain_fingerprints(index.peer, |fingerprint| listed.contains(&fingerprint));
+        index.global.retain_fingerprints(index.peer, |fingerprint| listed.contains(&fingerprint));
         self.sum = sum(&listed);
         self.is_unconfirmed = true;
     }
 
     pub(super) fn add(&mut self, filter: &str, fingerprint: Fingerprint, index: &PeerIndex<'_>) {
-        let is_first = self.put(fingerprint, index) || self.leaving.remove(&fingerprint);
+        let is_first = self.index_insert(fingerprint, index) || self.to_remove.remove(&fingerprint);
         if !is_first && self.is_unconfirmed {
             return; // most likely a repetition
         }
         if !is_first {
-            *self.further.entry(fingerprint).or_default() += 1;
+            *self.collisions.entry(fingerprint).or_default() += 1;
         }
         self.count(filter);
     }
 
     pub(super) fn remove(&mut self, filter: &str, fingerprint: Fingerprint, index: &PeerIndex<'_>) {
-        let was_there = if let Some(further) = self.further.get_mut(&fingerprint) {
+        let was_there = if let Some(further) = self.collisions.get_mut(&fingerprint) {
             *further -= 1;
             if *further == 0 {
-                self.further.remove(&fingerprint);
+                self.collisions.remove(&fingerprint);
             }
             true
         } else if self.is_unconfirmed {
-            index.whole.has_fingerprint(fingerprint, index.peer) && self.leaving.insert(fingerprint)
+            index.global.has_fingerprint(fingerprint, index.peer) && self.to_remove.insert(fingerprint)
         } else {
-            self.take(fingerprint, index)
+            self.index_remove(fingerprint, index)
         };
         if was_there {
             self.filters = self.filters.saturating_sub(1);
@@ -96,18 +96,18 @@ impl Exact {
     /// Applies the pending removals, because the peer's digest matches the counted filters.
     pub(super) fn confirm(&mut self, index: &PeerIndex<'_>) {
         self.is_unconfirmed = false;
-        for fingerprint in std::mem::take(&mut self.leaving) {
-            self.take(fingerprint, index);
+        for fingerprint in std::mem::take(&mut self.to_remove) {
+            self.index_remove(fingerprint, index);
         }
     }
 
     /// The sum of these filters in the index. The hash is wrong if the index has other fingerprints than it should.
-    pub(super) fn in_index(&self, index: &PeerIndex<'_>) -> RouteSum {
-        let found = index.whole.fingerprints(index.peer);
+    pub(super) fn index_sum(&self, index: &PeerIndex<'_>) -> RouteSum {
+        let found = index.global.fingerprints(index.peer);
         let difference = sum(&found).wrapping_sub(self.sum);
-        let further: u64 = self.further.values().copied().map(u64::from).sum();
+        let further: u64 = self.collisions.values().copied().map(u64::from).sum();
         RouteSum {
-            routes: (found.len() as u64 + further).saturating_sub(self.leaving.len() as u64),
+            routes: (found.len() as u64 + further).saturating_sub(self.to_remove.len() as u64),
             hash: self.hash.wrapping_add(difference.into()),
         }
     }
@@ -117,16 +117,16 @@ impl Exact {
         self.hash = self.hash.wrapping_add(digest(filter));
     }
 
-    fn put(&mut self, fingerprint: Fingerprint, index: &PeerIndex<'_>) -> bool {
-        let is_new = index.whole.add_fingerprint(fingerprint, index.peer);
+    fn index_insert(&mut self, fingerprint: Fingerprint, index: &PeerIndex<'_>) -> bool {
+        let is_new = index.global.add_fingerprint(fingerprint, index.peer);
         if is_new {
             self.sum = self.sum.wrapping_add(fingerprint.get());
         }
         is_new
     }
 
-    fn take(&mut self, fingerprint: Fingerprint, index: &PeerIndex<'_>) -> bool {
-        let was_there = index.whole.remove_fingerprint(fingerprint, index.peer);
+    fn index_remove(&mut self, fingerprint: Fingerprint, index: &PeerIndex<'_>) -> bool {
+        let was_there = index.global.remove_fingerprint(fingerprint, index.peer);
         if was_there {
             self.sum = self.sum.wrapping_sub(fingerprint.get());
         }
@@ -148,14 +148,14 @@ mod tests {
     use tokio::time::Instant;
 
     use super::*;
-    use crate::routes::remote::Remote;
-    use crate::routes::{Feed, LOG_BYTES, OwnTable};
+    use crate::routes::remote::RemoteRoutes;
+    use crate::routes::{Feed, LOG_BYTES, LocalTable};
 
     /// A linear congruential generator. The same seed gives the same history.
-    struct Dice(u64);
+    struct Rng(u64);
 
-    impl Dice {
-        fn roll(&mut self, sides: u64) -> u64 {
+    impl Rng {
+        fn below(&mut self, sides: u64) -> u64 {
             self.0 = self.0.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
             (self.0 >> 33) % sides
         }
@@ -163,9 +163,9 @@ mod tests {
 
     /// A node's route table, and its replica on another node.
     struct Pair {
-        own: OwnTable,
+        own: LocalTable,
         feed: Feed,
-        remote: Remote,
+        remote: RemoteRoutes,
         index: Index,
         filters: Vec<(Arc<str>, Fingerprint)>,
         /// The fingerprints of this node's filters.
@@ -175,7 +175,7 @@ mod tests {
 
     impl Pair {
         fn new(bits: u64) -> Self {
-            let (own, index) = (OwnTable::new(LOG_BYTES), Index::colliding(bits));
+            let (own, index) = (LocalTable::new(LOG_BYTES), Index::colliding(bits));
             let long = "x".repeat(9_000); // a snapshot of all filters has several frames
             let named = |number| {
                 let filter: Arc<str> = format!("{number}/{long}").into();
@@ -183,7 +183,7 @@ mod tests {
                 (filter, fingerprint)
             };
             let (filters, present) = ((0..24).map(named).collect(), Vec::new());
-            Self { feed: Feed::Live(0), own, remote: Remote::default(), index, filters, present, snapshots: 0 }
+            Self { feed: Feed::Live(0), own, remote: RemoteRoutes::default(), index, filters, present, snapshots: 0 }
         }
         fn change(&mut self, which: usize) {
             let (filter, fingerprint) = &self.filters[which];
@@ -195,25 +195,25 @@ mod tests {
             }
         }
         fn pull(&mut self) {
-            self.remote.distrust();
+            self.remote.invalidate();
             self.snapshots += 1;
             self.feed = Feed::new(&Pull { generation: 1, version: 0, snapshot: true }, 1, &self.own);
         }
         /// Applies a frame, of which a snapshot may have several.
         fn next(&mut self) -> bool {
             let Some(rows) = self.feed.next(&self.own) else { return false };
-            let index = PeerIndex { whole: &self.index, peer: PeerSlot(1) };
+            let index = PeerIndex { global: &self.index, peer: PeerSlot(1) };
             self.remote.apply(rows, &index).unwrap_or_else(|error| panic!("{error}"));
             true
         }
         /// Compares the digests, as for each lease response.
         fn compare(&mut self) {
-            let index = PeerIndex { whole: &self.index, peer: PeerSlot(1) };
+            let index = PeerIndex { global: &self.index, peer: PeerSlot(1) };
             if self.remote.needs_snapshot(self.own.head(), Instant::now(), &index) {
                 self.pull();
             }
         }
-        fn held(&self) -> BTreeSet<Fingerprint> {
+        fn indexed(&self) -> BTreeSet<Fingerprint> {
             self.index.fingerprints(PeerSlot(1)).into_iter().collect()
         }
         fn present(&self) -> BTreeSet<Fingerprint> {
@@ -224,23 +224,23 @@ mod tests {
     #[test]
     fn colliding_filters_keep_their_routes() {
         for seed in 0..8 {
-            let (mut dice, mut pair) = (Dice(seed), Pair::new(0b111 << 8));
+            let (mut dice, mut pair) = (Rng(seed), Pair::new(0b111 << 8));
             for step in 0..300 {
-                match dice.roll(10) {
-                    0 if dice.roll(4) == 0 => pair.pull(),
+                match dice.below(10) {
+                    0 if dice.below(4) == 0 => pair.pull(),
                     0..3 => pair.compare(),
                     3..5 => drop(pair.next()),
-                    _ => pair.change(dice.roll(24) as usize),
+                    _ => pair.change(dice.below(24) as usize),
                 }
                 if pair.remote.applied() == Some(pair.own.head().version) {
-                    assert!(pair.present().is_subset(&pair.held()), "seed {seed}, step {step}");
+                    assert!(pair.present().is_subset(&pair.indexed()), "seed {seed}, step {step}");
                 }
             }
             while pair.next() || pair.remote.head() != pair.own.head() {
                 pair.compare();
             }
             pair.compare();
-            assert_eq!(pair.held(), pair.present(), "seed {seed}");
+            assert_eq!(pair.indexed(), pair.present(), "seed {seed}");
             assert_eq!(pair.remote.len(), pair.own.len(), "seed {seed}");
         }
     }
@@ -256,7 +256,7 @@ mod tests {
             pair.change(which);
             pair.next();
             pair.compare();
-            assert_eq!(pair.held().len(), 1);
+            assert_eq!(pair.indexed().len(), 1);
         }
         assert_eq!((pair.own.len(), pair.remote.len(), pair.snapshots), (1, 1, 1));
         pair.change(0);

@@ -8,29 +8,29 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 /// The duration of the shortest lease, counted from the request.
-pub(crate) const LEASE: Duration = Duration::from_millis(400);
+pub(crate) const MIN_DURATION: Duration = Duration::from_millis(400);
 /// The duration of the longest lease. A longer one would not save much.
 pub(crate) const MAX_DURATION: Duration = Duration::from_secs(2);
 /// The shortest time between two requests.
-pub(crate) const PROBE: Duration = Duration::from_millis(100);
+pub(crate) const MIN_INTERVAL: Duration = Duration::from_millis(100);
 /// The longest time between two requests, which also serve as heartbeats.
-const SIGN: Duration = Duration::from_millis(500);
+const MAX_INTERVAL: Duration = Duration::from_millis(500);
 /// After a late response, this many requests follow each other more quickly.
-const HURRIED: u32 = 100;
+const FAST_REQUESTS: u32 = 100;
 /// The granting side waits this much longer than the lease, because clocks run at slightly different rates.
 pub(crate) const MARGIN: Duration = Duration::from_millis(50);
 /// Limit for unanswered requests, and for responses whose rows have not arrived.
-const REMEMBERED: usize = 32;
+const MAX_HISTORY: usize = 32;
 
 /// The duration of the leases that a node grants if its SUBACKs wait for `subscribe_timeout` at most. A silent peer
 /// delays them until its lease has ended. The lease also ends within `peer_timeout`, so that a suspended peer notices
 /// that it may have been declared down.
-pub(crate) fn granted(subscribe_timeout: Duration, peer_timeout: Duration) -> Duration {
-    subscribe_timeout.saturating_sub(2 * MARGIN).min(peer_timeout).clamp(LEASE, MAX_DURATION)
+pub(crate) fn grant_duration(subscribe_timeout: Duration, peer_timeout: Duration) -> Duration {
+    subscribe_timeout.saturating_sub(2 * MARGIN).min(peer_timeout).clamp(MIN_DURATION, MAX_DURATION)
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Question {
+pub(crate) struct LeaseRequest {
     pub(crate) id: u64,
     /// Whether the response to an earlier request is overdue.
     pub(crate) is_late: bool,
@@ -44,13 +44,13 @@ pub(crate) struct Question {
 #[derive(Debug, Default)]
 pub(crate) struct Lease {
     next: u64,
-    asked: VecDeque<(u64, Instant)>,
+    pending: VecDeque<(u64, Instant)>,
     /// Versions of the peer whose rows have not arrived, with the end of the lease that they give.
-    ahead: VecDeque<(u64, Instant)>,
+    unapplied: VecDeque<(u64, Instant)>,
     until: Option<Instant>,
     /// The duration of the last lease.
     length: Duration,
-    hurried: u32,
+    fast_left: u32,
     /// Whether the peer may defer its response to the last request.
     may_wait: bool,
 }
@@ -61,26 +61,26 @@ impl Lease {
     }
 
     /// Creates a request. The next one follows after `longest` at most.
-    pub(crate) fn ask(&mut self, now: Instant, longest: Duration) -> Question {
+    pub(crate) fn request(&mut self, now: Instant, longest: Duration) -> LeaseRequest {
         // A busy peer that has added a grace to the lease needs no reminder yet.
         let has_grace = self.until.is_some_and(|until| until > now + self.length);
-        let is_late = !has_grace && self.asked.len() > usize::from(self.may_wait);
-        self.hurried = if is_late { HURRIED } else { self.hurried.saturating_sub(1) };
+        let is_late = !has_grace && self.pending.len() > usize::from(self.may_wait);
+        self.fast_left = if is_late { FAST_REQUESTS } else { self.fast_left.saturating_sub(1) };
         self.next += 1;
-        push(&mut self.asked, (self.next, now));
+        push_bounded(&mut self.pending, (self.next, now));
         // Two requests fit into a lease, so that one late response does not end it. More than four would only add to
         // the load that makes responses late.
-        let questions = if self.hurried == 0 && self.until.is_some() { 2 } else { 4 };
-        let pause = (self.length / questions).min(SIGN).min(longest).max(PROBE);
+        let questions = if self.fast_left == 0 && self.until.is_some() { 2 } else { 4 };
+        let pause = (self.length / questions).min(MAX_INTERVAL).min(longest).max(MIN_INTERVAL);
         // A long lease has time for a response that is deferred by one pause, and for another request after that.
-        self.may_wait = self.until.is_some() && self.length >= 4 * SIGN;
+        self.may_wait = self.until.is_some() && self.length >= 4 * MAX_INTERVAL;
         let answer_within = if self.may_wait { pause } else { Duration::ZERO };
-        Question { id: self.next, is_late, pause, answer_within }
+        LeaseRequest { id: self.next, is_late, pause, answer_within }
     }
 
     /// Handles a response: the peer was at `version` at some time after the request, and grants a lease of `length`
     /// plus `grace`. `applied` is the version that this node has applied completely.
-    pub(crate) fn answered(
+    pub(crate) fn on_response(
         &mut self,
         id: u64,
         version: u64,
@@ -88,23 +88,23 @@ impl Lease {
         grace: Duration,
         applied: Option<u64>,
     ) -> Option<Instant> {
-        self.length = if length.is_zero() { LEASE } else { length.min(MAX_DURATION) };
-        while let Some((asked, stamp)) = self.asked.front().copied() {
+        self.length = if length.is_zero() { MIN_DURATION } else { length.min(MAX_DURATION) };
+        while let Some((asked, stamp)) = self.pending.front().copied() {
             if asked > id {
                 break;
             }
-            self.asked.pop_front();
+            self.pending.pop_front();
             if asked == id {
-                push(&mut self.ahead, (version, stamp + self.length + grace));
+                push_bounded(&mut self.unapplied, (version, stamp + self.length + grace));
             }
         }
-        self.applied(applied)
+        self.on_applied(applied)
     }
 
     /// Renews the lease from answers whose rows have now been applied.
-    pub(crate) fn applied(&mut self, applied: Option<u64>) -> Option<Instant> {
+    pub(crate) fn on_applied(&mut self, applied: Option<u64>) -> Option<Instant> {
         let applied = applied?;
-        while let Some((_, until)) = self.ahead.pop_front_if(|(version, _)| *version <= applied) {
+        while let Some((_, until)) = self.unapplied.pop_front_if(|(version, _)| *version <= applied) {
             self.until = self.until.max(Some(until));
         }
         self.until
@@ -117,8 +117,8 @@ impl Lease {
     }
 }
 
-fn push<T>(queue: &mut VecDeque<T>, item: T) {
-    if queue.len() == REMEMBERED {
+fn push_bounded<T>(queue: &mut VecDeque<T>, item: T) {
+    if queue.len() == MAX_HISTORY {
         queue.pop_front();
     }
     queue.push_back(item);
@@ -127,17 +127,17 @@ fn push<T>(queue: &mut VecDeque<T>, item: T) {
 /// The granting side, for all sessions of one peer: the versions that the peer was granted, and the one that it has
 /// acknowledged.
 #[derive(Debug)]
-pub(crate) struct Answers {
+pub(crate) struct Grants {
     /// The duration of the leases that this node grants.
     lease: Duration,
     acked: u64,
     /// Increasing versions, each with the end of the last lease for it. These times increase too.
-    told: VecDeque<(u64, Instant)>,
+    granted: VecDeque<(u64, Instant)>,
 }
 
-impl Answers {
+impl Grants {
     pub(crate) const fn new(lease: Duration) -> Self {
-        Self { lease, acked: 0, told: VecDeque::new() }
+        Self { lease, acked: 0, granted: VecDeque::new() }
     }
 
     /// Forgets the peer, because it has no lease any more.
@@ -145,20 +145,20 @@ impl Answers {
         *self = Self::new(self.lease);
     }
 
-    pub(crate) fn told(&mut self, version: u64, grace: Duration, now: Instant) {
-        self.forget(now);
-        let is_full = self.told.len() == REMEMBERED;
-        let until = (now + self.lease + grace + MARGIN).max(self.told.back().map_or(now, |(_, until)| *until));
-        match self.told.back_mut() {
+    pub(crate) fn record_grant(&mut self, version: u64, grace: Duration, now: Instant) {
+        self.expire(now);
+        let is_full = self.granted.len() == MAX_HISTORY;
+        let until = (now + self.lease + grace + MARGIN).max(self.granted.back().map_or(now, |(_, until)| *until));
+        match self.granted.back_mut() {
             // When the list is full, the last entry takes this time and keeps its lower version. That only prolongs the
             // wait.
             Some((last, end)) if *last >= version || is_full => *end = until,
-            _ => self.told.push_back((version, until)),
+            _ => self.granted.push_back((version, until)),
         }
     }
 
     /// Returns whether the acknowledged version has increased.
-    pub(crate) fn acked(&mut self, version: u64) -> bool {
+    pub(crate) fn on_ack(&mut self, version: u64) -> bool {
         let before = self.acked;
         self.acked = before.max(version);
         version > before
@@ -174,16 +174,16 @@ impl Answers {
     }
 
     /// Up to this version, the peer has every row or floods. Also returns when passing time changes the result.
-    pub(crate) fn live(&mut self, now: Instant) -> (u64, Option<Instant>) {
-        self.forget(now);
-        match self.told.front() {
+    pub(crate) fn live_version(&mut self, now: Instant) -> (u64, Option<Instant>) {
+        self.expire(now);
+        match self.granted.front() {
             None => (u64::MAX, None),
             Some((version, until)) => ((*version).max(self.acked), Some(*until)),
         }
     }
 
-    fn forget(&mut self, now: Instant) {
-        while self.told.pop_front_if(|(_, until)| *until <= now).is_some() {}
+    fn expire(&mut self, now: Instant) {
+        while self.granted.pop_front_if(|(_, until)| *until <= now).is_some() {}
     }
 }
 
@@ -191,133 +191,140 @@ impl Answers {
 mod tests {
     use super::*;
 
-    const NONE: Duration = Duration::ZERO;
+    const NO_GRACE: Duration = Duration::ZERO;
 
     fn ms(millis: u64) -> Duration {
         Duration::from_millis(millis)
     }
 
     #[test]
-    fn trap_1_lease_counts_from_the_question() {
+    fn trap_1_lease_counts_from_the_request() {
         let (mut lease, start) = (Lease::default(), Instant::now());
-        let id = lease.ask(start, SIGN).id;
-        assert_eq!(lease.answered(id, 5, LEASE, NONE, Some(5)), Some(start + LEASE));
+        let id = lease.request(start, MAX_INTERVAL).id;
+        assert_eq!(lease.on_response(id, 5, MIN_DURATION, NO_GRACE, Some(5)), Some(start + MIN_DURATION));
         let (mut lease, _) = (Lease::default(), ());
-        let id = lease.ask(start, SIGN).id;
-        assert_eq!(lease.answered(id, 6, LEASE, NONE, Some(5)), None, "version 6 is not applied");
-        assert_eq!(lease.applied(None), None, "in the middle of a snapshot");
-        assert_eq!(lease.applied(Some(6)), Some(start + LEASE), "the stamp stays that of the question");
+        let id = lease.request(start, MAX_INTERVAL).id;
+        assert_eq!(lease.on_response(id, 6, MIN_DURATION, NO_GRACE, Some(5)), None, "version 6 is not applied");
+        assert_eq!(lease.on_applied(None), None, "in the middle of a snapshot");
+        assert_eq!(lease.on_applied(Some(6)), Some(start + MIN_DURATION), "the stamp stays that of the question");
     }
 
     #[test]
-    fn trap_1_an_answer_to_nothing_that_was_asked_gives_no_lease() {
+    fn trap_1_unsolicited_response_gives_no_lease() {
         let (mut lease, start) = (Lease::default(), Instant::now());
-        assert_eq!(lease.answered(7, 0, LEASE, NONE, Some(0)), None);
-        let id = lease.ask(start, SIGN).id;
+        assert_eq!(lease.on_response(7, 0, MIN_DURATION, NO_GRACE, Some(0)), None);
+        let id = lease.request(start, MAX_INTERVAL).id;
         lease.end();
-        assert_eq!(lease.answered(id, 0, LEASE, NONE, Some(0)), None, "it was asked in an earlier session");
-        let (first, second) = (lease.ask(start, SIGN).id, lease.ask(start + ms(100), SIGN).id);
-        lease.answered(second, 0, LEASE, NONE, Some(0));
         assert_eq!(
-            lease.answered(first, 0, LEASE, NONE, Some(0)),
-            Some(start + ms(100) + LEASE),
+            lease.on_response(id, 0, MIN_DURATION, NO_GRACE, Some(0)),
+            None,
+            "it was asked in an earlier session"
+        );
+        let (first, second) = (lease.request(start, MAX_INTERVAL).id, lease.request(start + ms(100), MAX_INTERVAL).id);
+        lease.on_response(second, 0, MIN_DURATION, NO_GRACE, Some(0));
+        assert_eq!(
+            lease.on_response(first, 0, MIN_DURATION, NO_GRACE, Some(0)),
+            Some(start + ms(100) + MIN_DURATION),
             "a late answer shortens nothing"
         );
     }
 
     #[test]
     fn trap_1_version_is_live_after_ack_or_lease() {
-        let (mut answers, start) = (Answers::new(LEASE), Instant::now());
-        assert_eq!(answers.live(start), (u64::MAX, None), "it never had a lease, so it floods");
-        answers.told(9, NONE, start);
-        answers.told(9, NONE, start + ms(100));
-        answers.told(12, NONE, start + ms(200));
-        let end = start + ms(100) + LEASE + MARGIN;
-        assert_eq!(answers.live(start + ms(300)), (9, Some(end)), "10 must wait");
-        answers.acked(10);
-        assert_eq!(answers.live(start + ms(300)).0, 10);
-        assert_eq!(answers.live(end), (12, Some(start + ms(200) + LEASE + MARGIN)));
-        assert_eq!(answers.live(start + ms(650)), (u64::MAX, None));
+        let (mut answers, start) = (Grants::new(MIN_DURATION), Instant::now());
+        assert_eq!(answers.live_version(start), (u64::MAX, None), "it never had a lease, so it floods");
+        answers.record_grant(9, NO_GRACE, start);
+        answers.record_grant(9, NO_GRACE, start + ms(100));
+        answers.record_grant(12, NO_GRACE, start + ms(200));
+        let end = start + ms(100) + MIN_DURATION + MARGIN;
+        assert_eq!(answers.live_version(start + ms(300)), (9, Some(end)), "10 must wait");
+        answers.on_ack(10);
+        assert_eq!(answers.live_version(start + ms(300)).0, 10);
+        assert_eq!(answers.live_version(end), (12, Some(start + ms(200) + MIN_DURATION + MARGIN)));
+        assert_eq!(answers.live_version(start + ms(650)), (u64::MAX, None));
     }
 
     #[test]
-    fn a_lease_never_outlives_what_the_answering_side_waits_for() {
-        let (mut lease, mut answers, asked) = (Lease::default(), Answers::new(LEASE), Instant::now());
-        let id = lease.ask(asked, SIGN).id;
+    fn lease_ends_before_grantor_stops_waiting() {
+        let (mut lease, mut answers, asked) = (Lease::default(), Grants::new(MIN_DURATION), Instant::now());
+        let id = lease.request(asked, MAX_INTERVAL).id;
         let answered = asked + ms(120);
-        answers.told(3, NONE, answered);
-        let until = lease.answered(id, 3, LEASE, NONE, Some(3));
-        let (_, free) = answers.live(answered);
+        answers.record_grant(3, NO_GRACE, answered);
+        let until = lease.on_response(id, 3, MIN_DURATION, NO_GRACE, Some(3));
+        let (_, free) = answers.live_version(answered);
         assert!(until < free, "{until:?} {free:?}");
     }
 
     #[test]
-    fn the_history_is_bounded_and_errs_on_the_side_of_waiting() {
-        let (mut answers, start) = (Answers::new(LEASE), Instant::now());
+    fn full_history_only_prolongs_the_wait() {
+        let (mut answers, start) = (Grants::new(MIN_DURATION), Instant::now());
         for version in 0..1_000 {
-            answers.told(version, NONE, start + Duration::from_micros(version));
+            answers.record_grant(version, NO_GRACE, start + Duration::from_micros(version));
         }
-        assert_eq!(answers.told.len(), REMEMBERED);
-        let late = start + LEASE + MARGIN + Duration::from_micros(998);
-        assert!(answers.live(late).0 < 999, "999 was told later than this, so versions above the last kept wait");
+        assert_eq!(answers.granted.len(), MAX_HISTORY);
+        let late = start + MIN_DURATION + MARGIN + Duration::from_micros(998);
+        assert!(
+            answers.live_version(late).0 < 999,
+            "999 was told later than this, so versions above the last kept wait"
+        );
     }
 
     #[test]
     fn subscribe_timeout_limits_leases() {
         for (timeout, lease) in [(0, 400), (500, 400), (1_000, 900), (2_500, 2_000)] {
-            assert_eq!(granted(ms(timeout), ms(5_000)), ms(lease), "{timeout}");
+            assert_eq!(grant_duration(ms(timeout), ms(5_000)), ms(lease), "{timeout}");
         }
-        assert_eq!(granted(ms(2_500), ms(1_000)), ms(1_000));
+        assert_eq!(grant_duration(ms(2_500), ms(1_000)), ms(1_000));
         let (mut lease, start) = (Lease::default(), Instant::now());
-        let id = lease.ask(start, SIGN).id;
+        let id = lease.request(start, MAX_INTERVAL).id;
         assert_eq!(
-            lease.answered(id, 0, Duration::ZERO, NONE, Some(0)),
-            Some(start + LEASE),
+            lease.on_response(id, 0, Duration::ZERO, NO_GRACE, Some(0)),
+            Some(start + MIN_DURATION),
             "an older node names none"
         );
-        let id = lease.ask(start, SIGN).id;
-        assert_eq!(lease.answered(id, 0, ms(900), NONE, Some(0)), Some(start + ms(900)));
+        let id = lease.request(start, MAX_INTERVAL).id;
+        assert_eq!(lease.on_response(id, 0, ms(900), NO_GRACE, Some(0)), Some(start + ms(900)));
     }
 
     /// Sends a request. Returns the pause and `answer_within` in milliseconds, and `is_late`.
-    fn ask(lease: &mut Lease, length: Duration, is_answered: bool) -> (u128, u128, bool) {
-        let Question { id, is_late, pause, answer_within } = lease.ask(Instant::now(), Duration::from_secs(9));
+    fn poll(lease: &mut Lease, length: Duration, is_answered: bool) -> (u128, u128, bool) {
+        let LeaseRequest { id, is_late, pause, answer_within } = lease.request(Instant::now(), Duration::from_secs(9));
         if is_answered {
-            lease.answered(id, 0, length, NONE, Some(0));
+            lease.on_response(id, 0, length, NO_GRACE, Some(0));
         }
         (pause.as_millis(), answer_within.as_millis(), is_late)
     }
 
     #[test]
-    fn questions_are_rare_while_answers_are_quick() {
+    fn requests_are_rare_while_responses_are_quick() {
         let mut lease = Lease::default();
-        assert_eq!(ask(&mut lease, LEASE, true), (100, 0, false), "there is no lease yet");
-        assert_eq!(ask(&mut lease, LEASE, false), (200, 0, false));
-        assert_eq!(ask(&mut lease, LEASE, true), (100, 0, true));
-        let hurried = (1..1_000).find(|_| ask(&mut lease, LEASE, true).0 != 100);
-        assert_eq!(hurried, Some(HURRIED));
-        assert_eq!(lease.ask(Instant::now(), ms(150)).pause, ms(150));
+        assert_eq!(poll(&mut lease, MIN_DURATION, true), (100, 0, false), "there is no lease yet");
+        assert_eq!(poll(&mut lease, MIN_DURATION, false), (200, 0, false));
+        assert_eq!(poll(&mut lease, MIN_DURATION, true), (100, 0, true));
+        let hurried = (1..1_000).find(|_| poll(&mut lease, MIN_DURATION, true).0 != 100);
+        assert_eq!(hurried, Some(FAST_REQUESTS));
+        assert_eq!(lease.request(Instant::now(), ms(150)).pause, ms(150));
     }
 
     #[test]
-    fn late_peer_with_long_lease_gets_no_more_questions() {
+    fn long_lease_keeps_request_rate_when_late() {
         let mut lease = Lease::default();
-        ask(&mut lease, MAX_DURATION, true);
-        assert_eq!(ask(&mut lease, MAX_DURATION, false), (500, 500, false));
-        assert_eq!(ask(&mut lease, MAX_DURATION, false), (500, 500, false), "the answer may be on its way");
-        assert_eq!(ask(&mut lease, MAX_DURATION, true), (500, 500, true));
-        assert_eq!(ask(&mut lease, MAX_DURATION, true), (500, 500, false));
+        poll(&mut lease, MAX_DURATION, true);
+        assert_eq!(poll(&mut lease, MAX_DURATION, false), (500, 500, false));
+        assert_eq!(poll(&mut lease, MAX_DURATION, false), (500, 500, false), "the answer may be on its way");
+        assert_eq!(poll(&mut lease, MAX_DURATION, true), (500, 500, true));
+        assert_eq!(poll(&mut lease, MAX_DURATION, true), (500, 500, false));
     }
 
     #[test]
     fn grace_prolongs_lease_on_both_sides() {
-        let (mut lease, mut answers, start) = (Lease::default(), Answers::new(MAX_DURATION), Instant::now());
-        let id = lease.ask(start, SIGN).id;
-        answers.told(3, ms(1_200), start);
-        assert_eq!(lease.answered(id, 3, MAX_DURATION, ms(1_200), Some(3)), Some(start + ms(3_200)));
-        answers.told(3, NONE, start + ms(500));
-        assert_eq!(answers.live(start + ms(3_200)).0, 3, "a later, shorter lease does not end the long one");
-        let is_late = [100, 600, 1_100, 1_600].map(|at| lease.ask(start + ms(at), SIGN).is_late);
+        let (mut lease, mut answers, start) = (Lease::default(), Grants::new(MAX_DURATION), Instant::now());
+        let id = lease.request(start, MAX_INTERVAL).id;
+        answers.record_grant(3, ms(1_200), start);
+        assert_eq!(lease.on_response(id, 3, MAX_DURATION, ms(1_200), Some(3)), Some(start + ms(3_200)));
+        answers.record_grant(3, NO_GRACE, start + ms(500));
+        assert_eq!(answers.live_version(start + ms(3_200)).0, 3, "a later, shorter lease does not end the long one");
+        let is_late = [100, 600, 1_100, 1_600].map(|at| lease.request(start + ms(at), MAX_INTERVAL).is_late);
         assert_eq!(is_late, [false, false, false, true]);
     }
 }

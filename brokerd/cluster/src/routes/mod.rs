@@ -1,11 +1,11 @@
 //! This node's own route rows, with their version, digest and log of changes. Nothing else in the cluster writes them.
 //! Sends nothing itself: each peer's `Feed` reads from here.
 
-pub(super) mod asking;
 pub(super) mod barrier;
+pub(super) mod coalesce;
 mod exact;
-pub(super) mod gather;
 pub(super) mod lease;
+pub(super) mod lease_poll;
 pub(super) mod peer_index;
 pub(super) mod remote;
 pub(super) mod sum;
@@ -28,7 +28,7 @@ const LOG_CHANGES: usize = 16_384;
 const FRAME_ROWS: usize = 2_048;
 /// Limit for the filters in a frame, in bytes.
 const FRAME_BYTES: usize = 192 << 10;
-const ENTRY: usize = 32;
+const ENTRY_BYTES: usize = 32;
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct Head {
@@ -44,7 +44,7 @@ pub(super) fn digest(filter: &str) -> u128 {
 
 /// The rows and their log. Versions count changes, so the last log entry has version `head.version`.
 #[derive(Debug)]
-pub(super) struct OwnTable {
+pub(super) struct LocalTable {
     head: Head,
     rows: BTreeSet<Arc<str>>,
     weights: HashMap<Arc<str>, Weight>,
@@ -53,7 +53,7 @@ pub(super) struct OwnTable {
     log_limit: usize,
 }
 
-impl OwnTable {
+impl LocalTable {
     pub(super) fn new(log_limit: usize) -> Self {
         let (rows, weights, log) = (BTreeSet::new(), HashMap::default(), VecDeque::new());
         Self { head: Head::default(), rows, weights, log, log_bytes: 0, log_limit }
@@ -74,12 +74,12 @@ impl OwnTable {
             self.head.hash = self.head.hash.wrapping_sub(digest);
         }
         self.head.version += 1;
-        self.log_bytes += ENTRY + filter.len();
+        self.log_bytes += ENTRY_BYTES + filter.len();
         self.log.push_back((filter.clone(), present));
         // A peer that is behind by more changes than there are rows is better served by a snapshot.
         while self.log_bytes > self.log_limit || self.log.len() > self.rows.len().max(LOG_CHANGES) {
             let Some((oldest, _)) = self.log.pop_front() else { break };
-            self.log_bytes -= ENTRY + oldest.len();
+            self.log_bytes -= ENTRY_BYTES + oldest.len();
         }
         self.head.version
     }
@@ -133,17 +133,17 @@ impl OwnTable {
 /// The table, shared by the workers that write it and the feeds that read it.
 #[derive(Debug)]
 pub(super) struct Routes {
-    table: Mutex<OwnTable>,
+    table: Mutex<LocalTable>,
     changed: Notify,
-    departed_tx: watch::Sender<()>,
+    flush_tx: watch::Sender<()>,
 }
 
 impl Routes {
     pub(super) fn new() -> Self {
         Self {
-            table: Mutex::new(OwnTable::new(LOG_BYTES)),
+            table: Mutex::new(LocalTable::new(LOG_BYTES)),
             changed: Notify::new(),
-            departed_tx: watch::Sender::default(),
+            flush_tx: watch::Sender::default(),
         }
     }
 
@@ -179,7 +179,7 @@ impl Routes {
 
     /// Signals when rows should be sent.
     pub(super) fn watch(&self) -> watch::Receiver<()> {
-        self.departed_tx.subscribe()
+        self.flush_tx.subscribe()
     }
 
     pub(super) fn feed(&self, pull: &Pull, generation: u64) -> Feed {
@@ -202,16 +202,16 @@ pub(super) enum Feed {
 }
 
 impl Feed {
-    fn new(pull: &Pull, generation: u64, table: &OwnTable) -> Self {
+    fn new(pull: &Pull, generation: u64, table: &LocalTable) -> Self {
         let can_replay = !pull.snapshot && pull.generation == generation && table.changes(pull.version).is_some();
         if can_replay { Self::Live(pull.version) } else { Self::snapshot(table) }
     }
 
-    const fn snapshot(table: &OwnTable) -> Self {
+    const fn snapshot(table: &LocalTable) -> Self {
         Self::Snapshot { end: table.head.version, after: None }
     }
 
-    fn next(&mut self, table: &OwnTable) -> Option<Rows> {
+    fn next(&mut self, table: &LocalTable) -> Option<Rows> {
         if let Self::Live(after) = *self {
             if after == table.head.version {
                 return None;
@@ -242,25 +242,25 @@ mod tests {
     use brokerd_base::router::{Index, PeerSlot};
 
     use super::peer_index::PeerIndex;
-    use super::remote::Remote;
+    use super::remote::RemoteRoutes;
     use super::*;
 
-    fn write(table: &mut OwnTable, filter: &str, present: bool) {
+    fn write(table: &mut LocalTable, filter: &str, present: bool) {
         table.change(&filter.into(), present, digest(filter));
     }
     fn pull(version: u64, snapshot: bool) -> Pull {
         Pull { generation: 1, version, snapshot }
     }
-    fn drain(feed: &mut Feed, table: &OwnTable, remote: &mut Remote, index: &Index) {
+    fn drain(feed: &mut Feed, table: &LocalTable, remote: &mut RemoteRoutes, index: &Index) {
         while let Some(rows) = feed.next(table) {
-            let applied = remote.apply(rows, &PeerIndex { whole: index, peer: PeerSlot(0) });
+            let applied = remote.apply(rows, &PeerIndex { global: index, peer: PeerSlot(0) });
             applied.unwrap_or_else(|error| panic!("{error}"));
         }
     }
 
     #[test]
     fn peer_behind_gets_changes_or_snapshot() {
-        let mut table = OwnTable::new(3 * (ENTRY + 1));
+        let mut table = LocalTable::new(3 * (ENTRY_BYTES + 1));
         for filter in ["a", "b", "c", "d"] {
             write(&mut table, filter, true);
         }
@@ -273,12 +273,13 @@ mod tests {
 
     #[test]
     fn snapshot_survives_concurrent_changes() {
-        let mut table = OwnTable::new(LOG_BYTES);
+        let mut table = LocalTable::new(LOG_BYTES);
         for i in 0..5_000 {
             write(&mut table, &format!("t/{i:05}"), true);
         }
-        let (mut remote, index, mut feed) = (Remote::default(), Index::default(), Feed::new(&pull(0, true), 1, &table));
-        remote.apply(feed.next(&table).unwrap_or_default(), &PeerIndex { whole: &index, peer: PeerSlot(0) }).ok();
+        let (mut remote, index, mut feed) =
+            (RemoteRoutes::default(), Index::default(), Feed::new(&pull(0, true), 1, &table));
+        remote.apply(feed.next(&table).unwrap_or_default(), &PeerIndex { global: &index, peer: PeerSlot(0) }).ok();
         write(&mut table, "t/00001", false); // already sent
         write(&mut table, "t/04999", false); // not yet sent
         write(&mut table, "t/00002", false);
@@ -291,10 +292,10 @@ mod tests {
     }
 
     #[test]
-    fn the_log_of_filters_that_come_and_go_does_not_grow() {
-        let mut table = OwnTable::new(LOG_BYTES);
+    fn log_is_bounded_under_churn() {
+        let mut table = LocalTable::new(LOG_BYTES);
         let (mut remote, index, mut feed) =
-            (Remote::default(), Index::default(), Feed::new(&pull(0, false), 1, &table));
+            (RemoteRoutes::default(), Index::default(), Feed::new(&pull(0, false), 1, &table));
         for i in 0..2 * LOG_CHANGES {
             write(&mut table, &format!("t/{i}"), true);
         }
@@ -308,8 +309,8 @@ mod tests {
     }
 
     #[test]
-    fn the_digest_is_of_the_set_and_not_of_its_history() {
-        let (mut one, mut other) = (OwnTable::new(LOG_BYTES), OwnTable::new(LOG_BYTES));
+    fn digest_is_independent_of_history() {
+        let (mut one, mut other) = (LocalTable::new(LOG_BYTES), LocalTable::new(LOG_BYTES));
         for filter in ["a", "b"] {
             write(&mut one, filter, true);
         }
@@ -323,9 +324,9 @@ mod tests {
 
     #[test]
     fn feed_behind_the_log_restarts_with_snapshot() {
-        let mut table = OwnTable::new(2 * (ENTRY + 1));
+        let mut table = LocalTable::new(2 * (ENTRY_BYTES + 1));
         let (mut remote, index, mut feed) =
-            (Remote::default(), Index::default(), Feed::new(&pull(0, false), 1, &table));
+            (RemoteRoutes::default(), Index::default(), Feed::new(&pull(0, false), 1, &table));
         write(&mut table, "a", true);
         drain(&mut feed, &table, &mut remote, &index);
         for (filter, present) in [("a", false), ("b", true), ("c", true), ("d", true)] {

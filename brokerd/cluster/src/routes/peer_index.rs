@@ -7,19 +7,19 @@ use mqtt::topic::is_shared;
 use platform::hash::HashSet;
 
 pub(crate) struct PeerIndex<'a> {
-    pub(crate) whole: &'a Index,
+    pub(crate) global: &'a Index,
     pub(crate) peer: PeerSlot,
 }
 
 impl PeerIndex<'_> {
     /// `None` for a filter that is kept as text.
     pub(crate) fn fingerprint(&self, filter: &str) -> Option<Fingerprint> {
-        if is_shared(filter) { None } else { self.whole.fingerprint(filter) }
+        if is_shared(filter) { None } else { self.global.fingerprint(filter) }
     }
 
     /// Sets or removes a filter that is kept as text.
     pub(crate) fn set(&self, filter: &str, weight: Option<Weight>) {
-        let Self { whole: index, peer } = *self;
+        let Self { global: index, peer } = *self;
         match (weight, is_shared(filter)) {
             (Some(_), false) => index.add_remote(filter, peer),
             (None, false) => index.remove_remote(filter, peer),
@@ -30,8 +30,8 @@ impl PeerIndex<'_> {
 
     /// The filters of the peer whose text is known here or in `names`. The last line counts the others.
     pub(crate) fn texts(&self, names: &[Arc<str>]) -> Vec<Arc<str>> {
-        let held: HashSet<Fingerprint> = self.whole.fingerprints(self.peer).into_iter().collect();
-        let (mut texts, mut named) = (self.whole.remote_texts(self.peer), HashSet::default());
+        let held: HashSet<Fingerprint> = self.global.fingerprints(self.peer).into_iter().collect();
+        let (mut texts, mut named) = (self.global.remote_texts(self.peer), HashSet::default());
         for name in names {
             if let Some(fingerprint) = self.fingerprint(name).filter(|fingerprint| held.contains(fingerprint)) {
                 named.insert(fingerprint);

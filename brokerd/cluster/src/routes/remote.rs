@@ -1,5 +1,5 @@
 //! The rows of one peer that are applied here. Only that peer's stream writes them. The lease decides whether they are
-//! complete. This node knows the text of filters with a wildcard and of shared groups, but not that of [`Exact`] ones.
+//! complete. This node knows the text of filters with a wildcard and of shared groups, but not that of [`ExactFilters`] ones.
 
 use std::time::Duration;
 
@@ -10,14 +10,14 @@ use platform::hash::HashMap;
 use proto::peer::{Row, Rows};
 use tokio::time::Instant;
 
-use super::exact::Exact;
+use super::exact::ExactFilters;
 use super::peer_index::PeerIndex;
 use super::sum::RouteSum;
 use super::{Head, digest};
 
 /// A stream that is behind for longer without any new rows needs a snapshot. On busy machines, rows take seconds, and snapshots
 /// would delay them further.
-const STUCK: Duration = Duration::from_secs(30);
+const STALL_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// A frame of rows that does not fit the applied ones.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
@@ -40,21 +40,21 @@ enum Phase {
 }
 
 #[derive(Debug, Default)]
-pub(crate) struct Remote {
+pub(crate) struct RemoteRoutes {
     version: u64,
-    exact: Exact,
+    exact: ExactFilters,
     /// The other rows, each with the number of the snapshot that last contained it.
     texts: HashMap<Box<str>, u32>,
     /// The sum of the digests of `texts`.
     hash: u128,
-    mark: u32,
+    snapshot_id: u32,
     phase: Phase,
     /// The owner's head at a version that is not applied yet.
     awaited: Option<Head>,
     behind_since: Option<Instant>,
 }
 
-impl Remote {
+impl RemoteRoutes {
     pub(crate) const fn head(&self) -> Head {
         Head { version: self.version, hash: self.hash.wrapping_add(self.exact.hash()) }
     }
@@ -68,7 +68,7 @@ impl Remote {
         if matches!(self.phase, Phase::Live) { Some(self.version) } else { None }
     }
     /// Invalidates the rows until the next complete snapshot.
-    pub(crate) const fn distrust(&mut self) {
+    pub(crate) const fn invalidate(&mut self) {
         self.phase = Phase::Awaiting;
         self.behind_since = None;
     }
@@ -86,13 +86,13 @@ impl Remote {
         if self.phase == Phase::Awaiting && !(frame.snapshot && frame.first) {
             return Ok(());
         }
-        if frame.snapshot { self.fill(frame, index) } else { self.follow(frame, index) }
+        if frame.snapshot { self.apply_snapshot(frame, index) } else { self.apply_changes(frame, index) }
     }
 
-    fn fill(&mut self, frame: Rows, index: &PeerIndex<'_>) -> Result<(), BadRows> {
+    fn apply_snapshot(&mut self, frame: Rows, index: &PeerIndex<'_>) -> Result<(), BadRows> {
         if frame.first {
             self.phase = Phase::Filling;
-            self.mark = self.mark.wrapping_add(1);
+            self.snapshot_id = self.snapshot_id.wrapping_add(1);
             self.awaited = None;
             self.exact.begin_snapshot();
         } else if self.phase != Phase::Filling {
@@ -100,22 +100,22 @@ impl Remote {
         }
         for row in frame.rows {
             if let Some(fingerprint) = index.fingerprint(&row.filter) {
-                self.exact.list(&row.filter, fingerprint, index);
+                self.exact.add_from_snapshot(&row.filter, fingerprint, index);
             } else {
                 self.insert_text(row, index);
             }
         }
         if frame.last {
             self.exact.end_snapshot(index);
-            self.remove_other_texts(index);
+            self.remove_stale_texts(index);
             self.version = frame.version;
             self.phase = Phase::Live;
         }
         Ok(())
     }
 
-    fn remove_other_texts(&mut self, index: &PeerIndex<'_>) {
-        let (mark, hash) = (self.mark, &mut self.hash);
+    fn remove_stale_texts(&mut self, index: &PeerIndex<'_>) {
+        let (mark, hash) = (self.snapshot_id, &mut self.hash);
         self.texts.retain(|filter, seen| {
             let is_current = *seen == mark;
             if !is_current {
@@ -126,7 +126,7 @@ impl Remote {
         });
     }
 
-    fn follow(&mut self, frame: Rows, index: &PeerIndex<'_>) -> Result<(), BadRows> {
+    fn apply_changes(&mut self, frame: Rows, index: &PeerIndex<'_>) -> Result<(), BadRows> {
         if self.phase == Phase::Filling {
             return Err(BadRows::OutOfOrder);
         }
@@ -136,7 +136,7 @@ impl Remote {
             return Err(BadRows::Gap { after: frame.after, applied: self.version });
         }
         for row in frame.rows {
-            self.change(row, index);
+            self.apply_row(row, index);
             self.version += 1;
             if let Some(theirs) = self.awaited.take_if(|theirs| theirs.version == self.version) {
                 self.confirm(theirs, index);
@@ -145,7 +145,7 @@ impl Remote {
         Ok(())
     }
 
-    fn change(&mut self, row: Row, index: &PeerIndex<'_>) {
+    fn apply_row(&mut self, row: Row, index: &PeerIndex<'_>) {
         match (index.fingerprint(&row.filter), row.present) {
             (Some(fingerprint), true) => self.exact.add(&row.filter, fingerprint, index),
             (Some(fingerprint), false) => self.exact.remove(&row.filter, fingerprint, index),
@@ -163,7 +163,7 @@ impl Remote {
         let weight = Weight { ready: online.saturating_sub(row.behind), online, total: row.total };
         match self.texts.entry(row.filter.into_boxed_str()) {
             Entry::Occupied(mut known) => {
-                *known.get_mut() = self.mark;
+                *known.get_mut() = self.snapshot_id;
                 if topic::is_shared(known.key()) {
                     index.set(known.key(), Some(weight)); // the weight may have changed
                 }
@@ -171,7 +171,7 @@ impl Remote {
             Entry::Vacant(new) => {
                 self.hash = self.hash.wrapping_add(digest(new.key()));
                 index.set(new.key(), Some(weight));
-                new.insert(self.mark);
+                new.insert(self.snapshot_id);
             }
         }
     }
@@ -188,7 +188,7 @@ impl Remote {
         }
         self.awaited.get_or_insert(theirs);
         let since = *self.behind_since.get_or_insert(now);
-        now.saturating_duration_since(since) > STUCK || self.exact.is_full()
+        now.saturating_duration_since(since) > STALL_TIMEOUT || self.exact.is_full()
     }
 
     /// Returns whether the digests are the same.
@@ -202,7 +202,7 @@ impl Remote {
 
     /// The peer's filters without a wildcard, as the index has them.
     pub(crate) fn exact_in_index(&self, index: &PeerIndex<'_>) -> RouteSum {
-        self.exact.in_index(index)
+        self.exact.index_sum(index)
     }
 }
 
@@ -231,12 +231,12 @@ mod tests {
         whole.holders(filter).1.contains(PeerSlot(3))
     }
     fn of_peer(whole: &Index) -> PeerIndex<'_> {
-        PeerIndex { whole, peer: PeerSlot(3) }
+        PeerIndex { global: whole, peer: PeerSlot(3) }
     }
 
     #[test]
     fn snapshot_applies_only_when_complete() {
-        let (mut remote, whole) = (Remote::default(), Index::default());
+        let (mut remote, whole) = (RemoteRoutes::default(), Index::default());
         let index = of_peer(&whole);
         let old = [("a", true), ("a/+", true), ("b", true), ("b/+", true)];
         assert_eq!(remote.apply(changes(0, &old), &index), Ok(()));
@@ -252,8 +252,8 @@ mod tests {
     }
 
     #[test]
-    fn changes_that_do_not_follow_are_refused_and_change_nothing() {
-        let (mut remote, whole) = (Remote::default(), Index::default());
+    fn invalid_changes_are_refused() {
+        let (mut remote, whole) = (RemoteRoutes::default(), Index::default());
         let index = of_peer(&whole);
         assert_eq!(remote.apply(changes(1, &[("a", true)]), &index), Err(BadRows::Gap { after: 1, applied: 0 }));
         assert_eq!(remote.apply(snapshot(false, true, 1, &[]), &index), Err(BadRows::OutOfOrder));
@@ -265,8 +265,8 @@ mod tests {
     }
 
     #[test]
-    fn a_differing_digest_or_a_stuck_stream_asks_for_a_snapshot() {
-        let (mut remote, whole) = (Remote::default(), Index::default());
+    fn wrong_digest_or_stall_needs_snapshot() {
+        let (mut remote, whole) = (RemoteRoutes::default(), Index::default());
         let (index, now) = (of_peer(&whole), Instant::now());
         assert_eq!(remote.apply(changes(0, &[("a", true)]), &index), Ok(()));
         let same = remote.head();
@@ -274,10 +274,10 @@ mod tests {
         assert!(remote.needs_snapshot(Head { hash: 1, ..same }, now, &index));
         let ahead = Head { version: 5, hash: 1 };
         assert!(!remote.needs_snapshot(ahead, now, &index));
-        assert!(!remote.needs_snapshot(ahead, now + STUCK, &index));
-        assert!(remote.needs_snapshot(ahead, now + STUCK * 2, &index));
-        remote.distrust();
-        assert!(!remote.needs_snapshot(ahead, now + STUCK * 3, &index), "one is on its way");
+        assert!(!remote.needs_snapshot(ahead, now + STALL_TIMEOUT, &index));
+        assert!(remote.needs_snapshot(ahead, now + STALL_TIMEOUT * 2, &index));
+        remote.invalidate();
+        assert!(!remote.needs_snapshot(ahead, now + STALL_TIMEOUT * 3, &index), "one is on its way");
         assert_eq!(remote.apply(changes(1, &[("b", true)]), &index), Ok(()), "sent before the question arrived");
         assert_eq!((remote.len(), remote.applied()), (1, None));
     }

@@ -18,7 +18,7 @@ impl RouteSum {
         Self { routes: filters.len() as u64, hash }
     }
 
-    pub(crate) const fn and(self, other: Self) -> Self {
+    pub(crate) const fn plus(self, other: Self) -> Self {
         Self { routes: self.routes + other.routes, hash: self.hash.wrapping_add(other.hash) }
     }
 }

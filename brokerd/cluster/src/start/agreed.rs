@@ -10,22 +10,22 @@ use mqtt::message::SharedMessage;
 use tokio::time::Instant;
 
 use super::Cluster;
-use crate::links::asks::Kind;
+use crate::links::requests::Kind;
 use crate::members::peer::Peer;
 use crate::messages::replica;
-use crate::{Answer, AskError, Contact, Departure, Process};
+use crate::{AskError, Contact, Departure, Process, RequestHandler};
 
 impl Cluster {
     /// Sends a request about views or replicas.
     ///
     /// # Errors
-    /// Like [`Self::ask`], and if the other node has no replicas.
+    /// Like [`Self::request`], and if the other node has no replicas.
     pub async fn ask_handoff(&self, node: &str, request: Bytes, deadline: Duration) -> Result<Bytes, AskError> {
         let peer = self.shared.core.peer(node).ok_or_else(|| AskError::NotUp(node.to_owned()))?;
-        peer.pending_requests.ask(node, Kind::Handoff, request, deadline).await
+        peer.pending_requests.request(node, Kind::Handoff, request, deadline).await
     }
 
-    pub fn answer_handoff_with(&self, answer: Arc<dyn Answer>) {
+    pub fn answer_handoff_with(&self, answer: Arc<dyn RequestHandler>) {
         self.shared.core.handlers.write().handoff = Some(answer);
     }
 
@@ -52,7 +52,7 @@ impl Cluster {
             Contact {
                 process: Process { name: peer.name.to_string(), generation: status.generation },
                 ip: status.address.ip(),
-                is_linked: status.gone_since.is_none(),
+                is_linked: status.unlinked_since.is_none(),
                 is_down: status.down_since.is_some(),
                 has_ended: status.has_stopped(&peer.name),
                 replicates: status.own_row(&peer.name).map(|row| row.replicates),
@@ -66,7 +66,7 @@ impl Cluster {
     pub fn misses_member(&self) -> bool {
         let core = &self.shared.core;
         core.awaits_members()
-            || core.all_peers().iter().any(|peer| peer.is_counted() && peer.status.lock().gone_since.is_some())
+            || core.all_peers().iter().any(|peer| peer.has_sessions() && peer.status.lock().unlinked_since.is_some())
     }
 
     #[must_use]
@@ -82,7 +82,7 @@ impl Cluster {
     #[must_use]
     pub fn reaches_member(&self) -> bool {
         let core = &self.shared.core;
-        core.all_peers().iter().any(|peer| core.is_member(peer) && peer.status.lock().gone_since.is_none())
+        core.all_peers().iter().any(|peer| core.is_member(peer) && peer.status.lock().unlinked_since.is_none())
     }
 
     /// Adds a page of the filters in the sealed replica of a fenced node.
@@ -123,7 +123,7 @@ impl Cluster {
     /// Completes when the members have acknowledged what is in their queues now, and this node has their routes.
     pub async fn flush_members(&self) {
         let core = &self.shared.core;
-        let marked = |peer: Arc<Peer>| (core.hot.with_queue(peer.slot, |queue| queue.mark()).0, peer);
+        let marked = |peer: Arc<Peer>| (core.hot.with_queue(peer.slot, |queue| queue.position()).0, peer);
         for (mark, peer) in core.all_peers().into_iter().map(marked).collect::<Vec<_>>() {
             let is_flushed = || {
                 core.hot.with_queue(peer.slot, |queue| queue.is_past(mark)).0
@@ -137,21 +137,21 @@ impl Cluster {
 
     /// Retains a message under the stamp of its own node.
     pub fn retain(&self, message: &SharedMessage, stamp: u64) {
-        self.shared.core.replica.take([replica::change(message, stamp)], None);
+        self.shared.core.replica.apply([replica::change(message, stamp)], None);
     }
 
     /// Whether a peer refuses this generation of the node.
     #[must_use]
     pub fn is_outlived(&self) -> bool {
         // A node that has left gets a new generation when it joins again.
-        let has_left = self.shared.core.own.lock().has_left;
-        !has_left && *self.shared.core.outlived_tx.borrow() >= self.own_generation()
+        let has_left = self.shared.core.local.lock().has_left;
+        !has_left && *self.shared.core.superseded_tx.borrow() >= self.own_generation()
     }
 
     /// Accepts no more frames from the present peers, until [`Self::renew`].
     pub async fn stop_receiving(&self) {
         for peer in self.shared.core.all_peers() {
-            peer.fence.close_for_good().await;
+            peer.fence.close_forever().await;
         }
     }
 
@@ -159,8 +159,8 @@ impl Cluster {
     pub async fn renew(&self) -> Vec<Outbound> {
         let core = &self.shared.core;
         let addresses = core.all_peers().iter().map(|peer| peer.status.lock().address.to_string()).collect();
-        let (seen, left) = (*core.outlived_tx.borrow(), core.take_all());
-        self.begin_later(seen, addresses).await;
+        let (seen, left) = (*core.superseded_tx.borrow(), core.take_all());
+        self.rejoin_above(seen, addresses).await;
         left
     }
 

@@ -15,24 +15,24 @@ use tokio::task::JoinSet;
 use tokio::time::Instant;
 
 use super::{Cluster, Membership, Shared};
-use crate::discovery::Outlook;
+use crate::discovery::SearchStatus;
 use crate::gossip::PublishedState;
 use crate::members::core::Refusal;
-use crate::members::liveness::Objection;
+use crate::members::liveness::LinkRefusal;
 use crate::peering::handshake;
 use crate::peering::handshake::HandshakeError;
 use crate::{JoinError, MemberState};
 
-const TIMEOUT: Duration = Duration::from_secs(10);
+const JOIN_TIMEOUT: Duration = Duration::from_secs(10);
 /// How often a lone node probes its seeds, and how many of them.
-const ASK: Duration = Duration::from_secs(2);
-const ASKED: usize = 4;
+const PROBE_INTERVAL: Duration = Duration::from_secs(2);
+const MAX_PROBED: usize = 4;
 /// The pause before the first attempt, because gossip usually finds other nodes sooner.
-const AT_FIRST: Duration = Duration::from_millis(100);
+const INITIAL_DELAY: Duration = Duration::from_millis(100);
 /// The deadline for notifying peers of a leave over the links.
-const FAREWELL: Duration = Duration::from_secs(2);
+const LEAVE_TIMEOUT: Duration = Duration::from_secs(2);
 /// Gossip pushes a leave to all nodes at once. This is the time for that exchange.
-const EXCHANGE: Duration = Duration::from_millis(500);
+const GOSSIP_WAIT: Duration = Duration::from_millis(500);
 
 /// Restarts the membership whenever a peer knows a later generation of this node.
 pub(crate) async fn restart_when_outdated(shared: Weak<Shared>, mut outlived: watch::Receiver<u64>) {
@@ -40,33 +40,33 @@ pub(crate) async fn restart_when_outdated(shared: Weak<Shared>, mut outlived: wa
         let seen = *outlived.borrow_and_update();
         let Some(shared) = shared.upgrade() else { return };
         if seen >= shared.core.generation() {
-            Cluster { shared }.begin_later(seen, Vec::new()).await;
+            Cluster { shared }.rejoin_above(seen, Vec::new()).await;
         }
     }
 }
 
 /// Asks seeds and discovered nodes whether they would admit this node, while it has no peer. A node with another secret
 /// cannot read gossip, and would not know why it is alone.
-pub(crate) async fn ask_seeds(shared: Weak<Shared>, seeds: Vec<String>, outlook: Outlook) {
-    let mut pause = AT_FIRST;
+pub(crate) async fn probe_seeds(shared: Weak<Shared>, seeds: Vec<String>, outlook: SearchStatus) {
+    let mut pause = INITIAL_DELAY;
     loop {
         tokio::time::sleep(pause).await;
-        pause = ASK;
+        pause = PROBE_INTERVAL;
         let Some(shared) = shared.upgrade() else { return };
         let cluster = Cluster { shared };
         let mut said = Ok(());
         if cluster.shared.core.all_peers().is_empty() {
-            let found = outlook.others().into_iter().map(|address| address.to_string());
-            let found = found.filter(|address| !seeds.contains(address)).take(ASKED);
-            let asked: Vec<String> = seeds.iter().take(ASKED).cloned().chain(found).collect();
+            let found = outlook.peer_addresses().into_iter().map(|address| address.to_string());
+            let found = found.filter(|address| !seeds.contains(address)).take(MAX_PROBED);
+            let asked: Vec<String> = seeds.iter().take(MAX_PROBED).cloned().chain(found).collect();
             let mut answers = JoinSet::new();
             for seed in asked {
                 let cluster = cluster.clone();
-                answers.spawn(brokerd_base::boxed(async move { cluster.refused_by(&seed).await }));
+                answers.spawn(brokerd_base::boxed(async move { cluster.seed_refusal(&seed).await }));
             }
             said = answers.join_all().await.into_iter().flatten().next().map_or(Ok(()), Err);
         }
-        *cluster.shared.core.seeds_said.lock() = Some(said);
+        *cluster.shared.core.seed_response.lock() = Some(said);
         cluster.shared.core.changed.notify_one();
     }
 }
@@ -79,7 +79,7 @@ impl Cluster {
     pub async fn join(&self, seed: &str) -> Result<(), JoinError> {
         let shared = &self.shared;
         let unreachable = |why: String| JoinError::Unreachable { seed: seed.to_owned(), why };
-        let (address, node) = self.probe(seed).await.map_err(|error| self.refusal(seed, error))?;
+        let (address, node) = self.probe(seed).await.map_err(|error| self.join_error(seed, error))?;
         let mut membership = shared.membership.lock().await;
         let seeds = match membership.as_mut() {
             Some(membership) => {
@@ -91,7 +91,7 @@ impl Cluster {
                 membership.seeds.clone()
             }
             None => {
-                let begun = self.begin_again(vec![seed.to_owned()], &[], 0).await.map_err(unreachable)?;
+                let begun = self.restart_membership(vec![seed.to_owned()], &[], 0).await.map_err(unreachable)?;
                 begun.gossip.contact(address).await;
                 *membership = Some(begun);
                 vec![seed.to_owned()]
@@ -103,22 +103,22 @@ impl Cluster {
     }
 
     /// Starts again after a leave. A new generation distinguishes this node from the one that left.
-    async fn begin_again(&self, seeds: Vec<String>, peers: &[String], seen: u64) -> Result<Membership, String> {
+    async fn restart_membership(&self, seeds: Vec<String>, peers: &[String], seen: u64) -> Result<Membership, String> {
         let socket = if platform::simulation::is_active() {
             None
         } else {
             Some(UdpSocket::bind(self.shared.bound).await.map_err(|error| error.to_string())?)
         };
-        let own = &self.shared.core.own;
+        let own = &self.shared.core.local;
         let before = own.lock().generation.max(seen);
         own.lock().generation = (self.shared.next_generation)(before).max(before + 1);
-        let begun = self.shared.begin(socket, seeds, peers).await.map_err(|error| error.to_string())?;
+        let begun = self.shared.start_membership(socket, seeds, peers).await.map_err(|error| error.to_string())?;
         own.lock().has_left = false;
         Ok(begun)
     }
 
     async fn is_itself(&self, seed: &str) -> bool {
-        let own = [self.shared.core.own.lock().address, self.shared.bound];
+        let own = [self.shared.core.local.lock().address, self.shared.bound];
         tokio::net::lookup_host(seed).await.is_ok_and(|mut addresses| addresses.any(|address| own.contains(&address)))
     }
 
@@ -136,12 +136,12 @@ impl Cluster {
     }
 
     /// Why a reachable seed refuses this node or is refused, unless the reason is transient.
-    async fn refused_by(&self, seed: &str) -> Option<Refusal> {
+    async fn seed_refusal(&self, seed: &str) -> Option<Refusal> {
         if self.is_itself(seed).await {
             return None; // all nodes may have the same list of seeds
         }
         let error = self.probe(seed).await.err()?;
-        let objection = error.objection().filter(Objection::lasts)?;
+        let objection = error.link_refusal().filter(LinkRefusal::is_permanent)?;
         let why = match error {
             HandshakeError::Refused(refused)
                 if refused.reason() == Reason::SameName && refused.generation == self.shared.core.generation() =>
@@ -151,13 +151,13 @@ impl Cluster {
             HandshakeError::Refused(refused) if !matches!(objection.reason, Reason::Secret | Reason::Cluster) => {
                 format!("seed `{seed}` refuses this node: {}", refused.text)
             }
-            HandshakeError::Unwanted(Refusal(_, why)) => format!("this node refuses seed `{seed}`: {why}"),
-            error => self.refusal(seed, error).to_string(),
+            HandshakeError::Rejected(Refusal(_, why)) => format!("this node refuses seed `{seed}`: {why}"),
+            error => self.join_error(seed, error).to_string(),
         };
         Some(Refusal(objection.reason, why))
     }
 
-    fn refusal(&self, seed: &str, error: HandshakeError) -> JoinError {
+    fn join_error(&self, seed: &str, error: HandshakeError) -> JoinError {
         let seed = seed.to_owned();
         match error {
             HandshakeError::BadProof => JoinError::SecretRefused { seed },
@@ -177,38 +177,38 @@ impl Cluster {
     /// round.
     async fn wait_until_up(&self, seed: &str) -> Result<(), JoinError> {
         let began = Instant::now();
-        let mut looked_rx = self.shared.looked_tx.subscribe();
+        let mut looked_rx = self.shared.checked_tx.subscribe();
         loop {
-            let waiting = self.not_yet(seed);
+            let waiting = self.awaited_members(seed);
             if waiting.is_empty() {
                 return Ok(());
             }
-            let left = TIMEOUT.saturating_sub(began.elapsed());
+            let left = JOIN_TIMEOUT.saturating_sub(began.elapsed());
             if tokio::time::timeout(left, looked_rx.changed()).await.is_err() || left.is_zero() {
                 let waiting_for = waiting.into_iter().collect::<Vec<_>>().join("`, `");
-                return Err(JoinError::Slow { waiting_for, seconds: TIMEOUT.as_secs() });
+                return Err(JoinError::Slow { waiting_for, seconds: JOIN_TIMEOUT.as_secs() });
             }
         }
     }
 
     /// The members that this node still waits for: it is not in sync with them, or not up for them. Includes listed
     /// members that this node has not met, because they would get no messages.
-    fn not_yet(&self, seed: &str) -> BTreeSet<String> {
+    fn awaited_members(&self, seed: &str) -> BTreeSet<String> {
         let core = &self.shared.core;
         let generation = core.generation();
-        let mut names = core.missing(Instant::now()).unwrap_or_default();
+        let mut names = core.unsynced_members(Instant::now()).unwrap_or_default();
         if core.peer(seed).is_none() {
             names.insert(seed.to_owned());
         }
         for peer in core.all_peers() {
             let status = peer.status.lock();
             let counts = !matches!(status.state(&peer.name), MemberState::Down | MemberState::Leaving);
-            let sees_this_node = status.told(&core.parts.identity.node, generation) == Some(Told::Up);
+            let sees_this_node = status.listed_state(&core.parts.identity.node, generation) == Some(Told::Up);
             if (counts || *peer.name == *seed) && !sees_this_node {
                 names.insert(peer.name.to_string());
             }
         }
-        if names.is_empty() && !(self.shared.claims.is_in_sync() && core.has_compared()) {
+        if names.is_empty() && !(self.shared.claims.is_in_sync() && core.is_retained_synced()) {
             names.extend(core.names(core.hot.up())); // client ids or retained messages are missing
         }
         names
@@ -220,21 +220,21 @@ impl Cluster {
         let mut membership = shared.membership.lock().await;
         let Some(left) = membership.take() else { return };
         shared.claims.take_wills_along().await;
-        shared.core.own.lock().state = PublishedState::Leaving;
+        shared.core.local.lock().state = PublishedState::Leaving;
         shared.core.changed.notify_one();
-        let mut looked_rx = shared.looked_tx.subscribe();
+        let mut looked_rx = shared.checked_tx.subscribe();
         let heard = async { while !self.is_unlinked() && looked_rx.changed().await.is_ok() {} };
-        tokio::time::timeout(FAREWELL, heard).await.ok();
-        tokio::time::sleep(EXCHANGE.min(shared.core.parts.settings.gossip_interval * 2)).await;
+        tokio::time::timeout(LEAVE_TIMEOUT, heard).await.ok();
+        tokio::time::sleep(GOSSIP_WAIT.min(shared.core.parts.settings.gossip_interval * 2)).await;
         left.gossip.withdraw().await;
-        self.be_alone(left).await;
-        shared.core.review_roster();
+        self.end_membership(left).await;
+        shared.core.update_roster();
         (shared.remember_seeds)(&[]);
     }
 
     /// Rejoins with a later generation, because other nodes know a later one. This happens if the node lost its data
     /// directory and its clock was behind. Clients are not affected.
-    pub(super) async fn begin_later(&self, seen: u64, mut addresses: Vec<String>) {
+    pub(super) async fn rejoin_above(&self, seen: u64, mut addresses: Vec<String>) {
         let mut membership = self.shared.membership.lock().await;
         let Some(left) = membership.take() else { return };
         tracing::warn!(
@@ -244,31 +244,31 @@ impl Cluster {
         let peers = self.shared.core.all_peers().into_iter().map(|peer| peer.status.lock().address.to_string());
         addresses.extend(peers);
         let seeds = left.seeds.clone();
-        self.be_alone(left).await;
-        match self.begin_again(seeds, &addresses, seen).await {
+        self.end_membership(left).await;
+        match self.restart_membership(seeds, &addresses, seen).await {
             Ok(begun) => *membership = Some(begun),
             Err(why) => drop(self.shared.failed_tx.send_replace(Some(format!("cannot restart gossip: {why}")))),
         }
     }
 
-    async fn be_alone(&self, mut left: Membership) {
+    async fn end_membership(&self, mut left: Membership) {
         let shared = &self.shared;
         left.tasks.shutdown().await;
-        shared.core.awake.rests();
+        shared.core.stalls.stop();
         // The task that watched gossip has ended, so this is the last handle.
         if let Ok(gossip) = Arc::try_unwrap(left.gossip) {
             gossip.shutdown().await;
         }
         {
-            let mut own = shared.core.own.lock();
+            let mut own = shared.core.local.lock();
             own.has_left = true;
             if own.state == PublishedState::Leaving {
                 own.state = PublishedState::Ready; // otherwise a node that is still joining would never serve
             }
-            own.trouble.clear();
-            own.shut_out = None;
+            own.error.clear();
+            own.join_refusal = None;
         }
-        *shared.core.seeds_said.lock() = None;
+        *shared.core.seed_response.lock() = None;
         for peer in shared.core.all_peers() {
             shared.core.forget(&peer);
         }
@@ -277,6 +277,6 @@ impl Cluster {
     }
 
     fn is_unlinked(&self) -> bool {
-        self.shared.core.all_peers().iter().all(|peer| peer.status.lock().gone_since.is_some())
+        self.shared.core.all_peers().iter().all(|peer| peer.status.lock().unlinked_since.is_some())
     }
 }

@@ -6,7 +6,7 @@ use std::time::Duration;
 use super::Cluster;
 use crate::gossip::PublishedState;
 use crate::members::core::Core;
-use crate::members::liveness::Sight;
+use crate::members::liveness::GossipStatus;
 use crate::members::peer::Peer;
 use crate::{Link, Member, MemberState};
 
@@ -15,7 +15,7 @@ impl Cluster {
     #[must_use]
     pub fn members(&self) -> Vec<Member> {
         let core = &self.shared.core;
-        let (own, head) = (core.own.lock().clone(), core.routes.head());
+        let (own, head) = (core.local.lock().clone(), core.routes.head());
         let mut members = vec![Member {
             name: core.parts.identity.node.clone(),
             generation: own.generation,
@@ -30,7 +30,7 @@ impl Cluster {
             is_self: true,
             routes: core.routes.len() as u64,
             route_version: (head.version, head.version),
-            reason: own.trouble,
+            reason: own.error,
             since: own.since,
             is_empty: false,
             link: None,
@@ -59,7 +59,7 @@ impl Cluster {
             ("cluster.routes.lag", lag.unwrap_or_default()),
             ("cluster.queue.messages", queues().map(|link| link.queued).sum()),
             ("cluster.queue.bytes", queues().map(|link| link.queued_bytes).sum()),
-            ("cluster.away.messages", self.shared.core.kept_count()),
+            ("cluster.away.messages", self.shared.core.backlog_count()),
         ]
     }
 }
@@ -72,16 +72,16 @@ impl Core {
             (remote.len() as u64, remote.head())
         };
         let (queued, queued_bytes) = self.hot.with_queue(peer.slot, |queue| queue.depth()).0;
-        let heard = peer.heard.load(Ordering::Relaxed);
+        let heard = peer.last_seen.load(Ordering::Relaxed);
         let link = Link {
-            is_open: status.gone_since.is_none(),
+            is_open: status.unlinked_since.is_none(),
             frame_age: (heard > 0).then(|| Duration::from_millis(self.time().0.saturating_sub(heard))),
             queued,
             queued_bytes,
-            gossip: match status.sight {
-                Sight::Unseen => "unseen",
-                Sight::Alive => "alive",
-                Sight::Dead => "dead",
+            gossip: match status.gossip {
+                GossipStatus::Unseen => "unseen",
+                GossipStatus::Alive => "alive",
+                GossipStatus::Dead => "dead",
             },
         };
         Member {
@@ -92,8 +92,8 @@ impl Core {
             is_self: false,
             is_empty: status.list.has_stopped_empty(&peer.name, status.generation),
             routes: rows,
-            route_version: (head.version, head.version.max(status.newest)),
-            reason: status.trouble,
+            route_version: (head.version, head.version.max(status.newest_version)),
+            reason: status.error,
             version: status.version,
             secrets: status.secrets,
             since: status.reported.1,

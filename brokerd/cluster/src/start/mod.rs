@@ -31,14 +31,14 @@ use super::claims::{ClaimSettings, Claims};
 use super::gossip::{Gossip, GossipError, GossipSettings};
 use super::monitor::{GossipPublisher, Monitor, Registry};
 use super::secret::Ring;
-use super::{Answer, AskError, discovery};
-use crate::links::asks::Kind;
+use super::{AskError, RequestHandler, discovery};
 use crate::links::identity::{Identity, IdentityError};
 use crate::links::port::Port;
+use crate::links::requests::Kind;
 use crate::members::core::{Core, Parts};
-use crate::messages::hot::Tally;
-use crate::messages::replica::{Replica, RetainedParts};
-use crate::monitor::known_addresses::{self, KnownPeers, Remember};
+use crate::messages::hot::SharedCounters;
+use crate::messages::replica::{RetainedParts, RetainedReplica};
+use crate::monitor::known_addresses::{self, KnownPeers, SaveAddresses};
 use crate::peering::requests::ClaimLinks;
 use crate::peering::{accept, forward, retained};
 
@@ -54,11 +54,11 @@ pub struct Inputs {
     pub next_generation: Arc<dyn Fn(u64) -> u64 + Send + Sync>,
     pub seeds: Vec<String>,
     /// Stores the seeds learned by `join`. The list is empty after `leave`.
-    pub remember_seeds: Remember,
+    pub remember_seeds: SaveAddresses,
     /// The last known addresses of peers, which are used like seeds.
     pub peers: Vec<String>,
     /// Stores the addresses of peers. May block.
-    pub remember_peers: Remember,
+    pub remember_peers: SaveAddresses,
     pub time: NodeClock,
     pub clock: Arc<Clock>,
     pub index: Arc<Index>,
@@ -101,10 +101,10 @@ pub(super) struct Shared {
     pub(super) metrics: Metrics,
     pub(super) gossip_keys: Arc<AtomicU64>,
     pub(super) next_generation: Arc<dyn Fn(u64) -> u64 + Send + Sync>,
-    pub(super) remember_seeds: Remember,
-    pub(super) remember_peers: Remember,
+    pub(super) remember_seeds: SaveAddresses,
+    pub(super) remember_peers: SaveAddresses,
     pub(super) ready_tx: watch::Sender<bool>,
-    pub(super) looked_tx: watch::Sender<u64>,
+    pub(super) checked_tx: watch::Sender<u64>,
     pub(super) failed_tx: watch::Sender<Option<String>>,
     /// Tasks that run until the cluster stops: the peer port and the barrier.
     pub(super) tasks: Turn<JoinSet<()>>,
@@ -125,7 +125,7 @@ impl Cluster {
     /// See [`StartError`].
     pub async fn start(inputs: Inputs) -> Result<Self, StartError> {
         let secret = inputs.settings.secret.as_ref().ok_or(StartError::NoSecret)?;
-        let identity = Identity::new(&inputs.node, &inputs.settings.name, ring(secret, &inputs.settings))?;
+        let identity = Identity::new(&inputs.node, &inputs.settings.name, key_ring(secret, &inputs.settings))?;
         let (listener, socket, bound) = open_port(inputs.settings.bind).await?;
         let address = inputs.settings.advertise.unwrap_or(bound);
         let parts = Parts {
@@ -137,14 +137,14 @@ impl Cluster {
             clock: inputs.clock,
             index: inputs.index,
             mailboxes: inputs.mailboxes,
-            tally: Tally::new(inputs.metrics.block()),
+            counters: SharedCounters::new(inputs.metrics.block()),
             sessions_move: inputs.sessions_move,
             has_replicas: inputs.has_replicas,
             alarms: inputs.alarms,
             tickets: inputs.tickets,
         };
-        let tally = Tally::new(inputs.metrics.block());
-        let replica = Replica::new(inputs.retained, parts.clock.clone(), tally);
+        let tally = SharedCounters::new(inputs.metrics.block());
+        let replica = RetainedReplica::new(inputs.retained, parts.clock.clone(), tally);
         let core = Arc::new(Core::new(parts, replica, inputs.generation, address));
         let claims = Claims::new(
             ClaimSettings {
@@ -169,12 +169,12 @@ impl Cluster {
             remember_seeds: inputs.remember_seeds,
             remember_peers: inputs.remember_peers,
             ready_tx: watch::Sender::new(false),
-            looked_tx: watch::Sender::new(0),
+            checked_tx: watch::Sender::new(0),
             failed_tx: watch::Sender::new(None),
             tasks: Turn::default(),
             membership: Turn::default(),
         });
-        let membership = shared.begin(socket, inputs.seeds, &inputs.peers).await?;
+        let membership = shared.start_membership(socket, inputs.seeds, &inputs.peers).await?;
         *shared.membership.lock().await = Some(membership);
         let mut tasks = shared.tasks.lock().await;
         tasks.spawn(brokerd_base::boxed(accept::run(core.clone(), listener)));
@@ -183,7 +183,7 @@ impl Cluster {
             // With replicas, the node has to give up its sessions first.
             tasks.spawn(brokerd_base::boxed(join_and_leave::restart_when_outdated(
                 Arc::downgrade(&shared),
-                core.outlived_tx.subscribe(),
+                core.superseded_tx.subscribe(),
             )));
         }
         tasks.spawn(brokerd_base::boxed(async move { forward::run(&core).await }));
@@ -234,38 +234,38 @@ impl Cluster {
     /// If the node is not up, or does not answer in time.
     pub async fn ask(&self, node: &str, question: Bytes, deadline: Duration) -> Result<Bytes, AskError> {
         let peer = self.shared.core.peer(node).ok_or_else(|| AskError::NotUp(node.to_owned()))?;
-        peer.pending_requests.ask(node, Kind::Admin, question, deadline).await
+        peer.pending_requests.request(node, Kind::Admin, question, deadline).await
     }
 
     /// Sets the handler for requests from other nodes' management APIs.
-    pub fn answer_with(&self, answer: Arc<dyn Answer>) {
+    pub fn answer_with(&self, answer: Arc<dyn RequestHandler>) {
         self.shared.core.handlers.write().admin = Some(answer);
     }
 
     /// Sends a request about the table of identities.
     ///
     /// # Errors
-    /// Like [`Self::ask`], and if the other node has an earlier version.
+    /// Like [`Self::request`], and if the other node has an earlier version.
     pub async fn ask_identities(&self, node: &str, question: Bytes, deadline: Duration) -> Result<Bytes, AskError> {
         let peer = self.shared.core.peer(node).ok_or_else(|| AskError::NotUp(node.to_owned()))?;
-        peer.pending_requests.ask(node, Kind::Identities, question, deadline).await
+        peer.pending_requests.request(node, Kind::Identities, question, deadline).await
     }
 
     /// Sets the handler for requests about the table of identities.
-    pub fn answer_identities_with(&self, answer: Arc<dyn Answer>) {
+    pub fn answer_identities_with(&self, answer: Arc<dyn RequestHandler>) {
         self.shared.core.handlers.write().identities = Some(answer);
     }
 
     /// Whether this node has links to another one.
     #[must_use]
     pub fn hears(&self, node: &str) -> bool {
-        self.shared.core.peer(node).is_some_and(|peer| peer.status.lock().gone_since.is_none())
+        self.shared.core.peer(node).is_some_and(|peer| peer.status.lock().unlinked_since.is_none())
     }
 
     /// The time since the links to a node closed. Zero while they are open.
     #[must_use]
     pub fn lost_for(&self, node: &str) -> Duration {
-        let since = self.shared.core.peer(node).and_then(|peer| peer.status.lock().gone_since);
+        let since = self.shared.core.peer(node).and_then(|peer| peer.status.lock().unlinked_since);
         since.map_or(Duration::ZERO, |since| since.elapsed())
     }
 
@@ -284,13 +284,13 @@ impl Cluster {
     /// Whether a node is down and not expected back soon.
     #[must_use]
     pub fn is_over(&self, node: &str) -> bool {
-        self.shared.core.is_over(node)
+        self.shared.core.is_long_gone(node)
     }
 
     /// The failed nodes whose messages are held.
     #[must_use]
     pub fn orphaned(&self) -> Vec<Arc<str>> {
-        self.shared.core.orphaned()
+        self.shared.core.orphaned_nodes()
     }
 
     /// Delivers messages held for a failed node to the current owners of its sessions.
@@ -313,7 +313,7 @@ impl Cluster {
         let secret = settings.secret.as_ref().ok_or(StartError::NoSecret)?;
         let identity = &self.shared.core.parts.identity;
         // Keep the name of the running cluster, because a reload does not change it.
-        let ring = ring(secret, &config::Cluster { name: identity.cluster.clone(), ..settings.clone() });
+        let ring = key_ring(secret, &config::Cluster { name: identity.cluster.clone(), ..settings.clone() });
         let ids = ring.to_string();
         identity.set_ring(ring);
         Ok(ids)
@@ -324,14 +324,14 @@ impl Cluster {
     pub fn raise_max_packet_size(&self, bytes: u32) {
         let core = &self.shared.core;
         if core.parts.max_packet_size.fetch_max(bytes, std::sync::atomic::Ordering::Relaxed) < bytes {
-            core.replica.forget_unfit();
+            core.replica.clear_rejected();
         }
     }
 
     /// Why this node must not serve clients: the cluster that it should join refuses it.
     #[must_use]
     pub fn shut_out(&self) -> Option<String> {
-        self.shared.core.own.lock().shut_out.clone()
+        self.shared.core.local.lock().join_refusal.clone()
     }
 
     /// Declares that sessions outlive their node's process, so that other nodes keep messages for a node that restarts.
@@ -348,13 +348,13 @@ impl Cluster {
     /// Signals every check of the members, for tasks that depend on them.
     #[must_use]
     pub fn looks(&self) -> watch::Receiver<u64> {
-        self.shared.looked_tx.subscribe()
+        self.shared.checked_tx.subscribe()
     }
 
     /// Stops the cluster part of this process. This is not a leave: the others consider this node down and keep its
     /// routes.
     pub async fn stop(&self) {
-        self.shared.core.farewell().await;
+        self.shared.core.shut_down().await;
         if let Some(mut membership) = self.shared.membership.lock().await.take() {
             membership.tasks.shutdown().await;
             if let Ok(gossip) = Arc::try_unwrap(membership.gossip) {
@@ -367,7 +367,7 @@ impl Cluster {
 
 impl Shared {
     /// Boxed, because dependent crates would otherwise compile the gossip future again.
-    pub(super) fn begin<'a>(
+    pub(super) fn start_membership<'a>(
         self: &'a Arc<Self>,
         socket: Option<UdpSocket>,
         seeds: Vec<String>,
@@ -383,11 +383,14 @@ impl Shared {
         peers: &[String],
     ) -> Result<Membership, GossipError> {
         let core = &self.core;
-        let own = core.own.lock().clone();
+        let own = core.local.lock().clone();
         let identity = &core.parts.identity;
-        let found_as =
-            discovery::Own { cluster: identity.cluster.clone(), node: identity.node.clone(), address: own.address };
-        let discovery = discovery::by(&core.parts.settings.discovery, &found_as);
+        let found_as = discovery::LocalNode {
+            cluster: identity.cluster.clone(),
+            node: identity.node.clone(),
+            address: own.address,
+        };
+        let discovery = discovery::from_config(&core.parts.settings.discovery, &found_as);
         // A node whose only seed is itself has no peer to wait for.
         let looked_for = [&seeds[..], peers].concat();
         let has_seeds = discovery.is_some() || looked_for.iter().any(|seed| *seed != own.address.to_string());
@@ -414,7 +417,7 @@ impl Shared {
         let probed = Arc::downgrade(core);
         gossip
             .probes()
-            .receive_with(Box::new(move |bytes| probed.upgrade().is_none_or(|core| core.receive_probe(bytes))));
+            .set_handler(Box::new(move |bytes| probed.upgrade().is_none_or(|core| core.receive_probe(bytes))));
         let (known_peers, known_peers_rx) = KnownPeers::new();
         let monitor = Monitor {
             core: core.clone(),
@@ -423,19 +426,23 @@ impl Shared {
             registry: self.claims.clone() as Arc<dyn Registry>,
             ready_tx: self.ready_tx.clone(),
             failed_tx: self.failed_tx.clone(),
-            looked_tx: self.looked_tx.clone(),
+            checked_tx: self.checked_tx.clone(),
             has_seeds,
-            outlook: gossip.outlook(),
-            began: Instant::now(),
-            was_complete: false,
-            is_let_in: false,
-            was_shut_out: false,
+            search_status: gossip.search_status(),
+            started_at: Instant::now(),
+            was_synced: false,
+            is_admitted: false,
+            was_refused: false,
             known_peers,
         };
         let mut tasks = JoinSet::new();
-        tasks.spawn(brokerd_base::boxed(known_addresses::keep(known_peers_rx, self.remember_peers.clone())));
+        tasks.spawn(brokerd_base::boxed(known_addresses::persist(known_peers_rx, self.remember_peers.clone())));
         tasks.spawn(brokerd_base::boxed(monitor.run()));
-        tasks.spawn(brokerd_base::boxed(join_and_leave::ask_seeds(Arc::downgrade(self), looked_for, gossip.outlook())));
+        tasks.spawn(brokerd_base::boxed(join_and_leave::probe_seeds(
+            Arc::downgrade(self),
+            looked_for,
+            gossip.search_status(),
+        )));
         let (watched, failed_tx) = (gossip.clone(), self.failed_tx.clone());
         tasks.spawn(brokerd_base::boxed(async move {
             let why = watched.failed().await;
@@ -445,7 +452,7 @@ impl Shared {
     }
 }
 
-fn ring(secret: &config::Secret, settings: &config::Cluster) -> Ring {
+fn key_ring(secret: &config::Secret, settings: &config::Cluster) -> Ring {
     Ring::derive(secret.expose(), settings.accept_secrets.iter().map(config::Secret::expose), &settings.name)
 }
 

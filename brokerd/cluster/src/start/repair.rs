@@ -20,21 +20,21 @@ impl Cluster {
         let core = &self.shared.core;
         let peer = core.peer(name).ok_or(ForgetError::Unknown)?;
         let status = peer.status.lock().clone();
-        if status.state(&peer.name) != MemberState::Down || status.may_live() {
+        if status.state(&peer.name) != MemberState::Down || status.may_be_alive() {
             return Err(ForgetError::NotDown);
         }
         if core.hot.held().contains(peer.slot) && !core.is_member(&peer) {
             return Err(ForgetError::HasSessions);
         }
         if !is_trial {
-            core.remove(&peer);
+            core.force_remove(&peer);
         }
         Ok(())
     }
 
     /// Call this before [`Self::stop`] if the node has no sessions and no delayed messages. Backups then go on without it.
     pub fn note_empty(&self) {
-        self.shared.core.own.lock().is_empty = true;
+        self.shared.core.local.lock().is_empty = true;
     }
 
     #[must_use]
@@ -56,10 +56,10 @@ impl Cluster {
     #[must_use]
     pub fn held(&self, owner: &str) -> RouteSum {
         let core = &self.shared.core;
-        core.peer(owner).map_or_else(RouteSum::default, |peer| core.held(&peer))
+        core.peer(owner).map_or_else(RouteSum::default, |peer| core.route_sum(&peer))
     }
 
-    /// Like [`Self::held`], as unordered text. This node does not know the text of filters without a wildcard, and
+    /// Like [`Self::route_sum`], as unordered text. This node does not know the text of filters without a wildcard, and
     /// takes it from `names`, the owner's own routes. The last line counts the routes that the owner does not have.
     #[must_use]
     pub fn held_routes(&self, owner: &str, names: &[Arc<str>]) -> Vec<Arc<str>> {
@@ -72,39 +72,39 @@ impl Cluster {
     pub fn fix_routes(&self, owner: &str) {
         let core = &self.shared.core;
         if owner == core.parts.identity.node {
-            core.announce_again();
+            core.repair_local_routes();
         } else if let Some(peer) = core.peer(owner) {
-            core.pull_again(&peer);
+            core.resync_routes(&peer);
         }
     }
 }
 
 impl Core {
     /// Forgets a member on request of an operator.
-    pub(super) fn remove(&self, peer: &Arc<Peer>) {
+    pub(super) fn force_remove(&self, peer: &Arc<Peer>) {
         self.forget(peer);
-        self.give_up(&peer.name);
-        self.parts.tally.add(Metric::PeerForgotten, 1);
+        self.refuse_orphans(&peer.name);
+        self.parts.counters.add(Metric::PeerForgotten, 1);
         self.changed.notify_one();
         tracing::warn!(peer = %peer.name, "forgot a peer on request of an operator");
     }
 
-    pub(crate) fn held(&self, peer: &Peer) -> RouteSum {
+    pub(crate) fn route_sum(&self, peer: &Peer) -> RouteSum {
         let exact = peer.remote.lock().exact_in_index(&self.index_of(peer));
-        RouteSum::of(&self.parts.index.remote_texts(peer.slot)).and(exact)
+        RouteSum::of(&self.parts.index.remote_texts(peer.slot)).plus(exact)
     }
 
     /// Discards a peer's routes and requests a snapshot. This node floods the peer until the snapshot arrives.
-    pub(crate) fn pull_again(&self, peer: &Peer) {
-        self.clear_rows(peer);
-        peer.remote.lock().distrust();
-        peer.pending_requests.tell(peer.pull(true));
+    pub(crate) fn resync_routes(&self, peer: &Peer) {
+        self.clear_routes(peer);
+        peer.remote.lock().invalidate();
+        peer.pending_requests.try_send(peer.pull_request(true));
         tracing::warn!(peer = %peer.name, "requesting all routes of a peer on request of an operator");
     }
 
     /// Announces missing routes and withdraws surplus ones. Checks each again in the index, under the lock that also
     /// covers regular announcements. Weights of shared groups correct themselves.
-    pub(crate) fn announce_again(&self) {
+    pub(crate) fn repair_local_routes(&self) {
         let index = &self.parts.index;
         let live: platform::hash::HashSet<Arc<str>> = index.local_filters().into_iter().collect();
         let announced: platform::hash::HashSet<Arc<str>> = self.routes.all().into_iter().collect();

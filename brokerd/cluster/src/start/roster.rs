@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use brokerd_base::registry::Elsewhere;
+use brokerd_base::registry::ClusterRegistry;
 
 use super::Cluster;
 use crate::members::roster::{Members, Roster};
@@ -26,13 +26,13 @@ impl Cluster {
 
     /// Tells the other nodes whether this node moves its sessions to them. It accepts no sessions meanwhile.
     pub fn set_draining(&self, is_draining: bool) {
-        self.shared.core.own.lock().is_draining = is_draining;
+        self.shared.core.local.lock().is_draining = is_draining;
         self.shared.core.changed.notify_one();
     }
 
     /// Notes that this node stops after a limited time, even if it still has sessions.
     pub fn set_stops_soon(&self) {
-        self.shared.core.own.lock().stops_soon = true;
+        self.shared.core.local.lock().stops_soon = true;
     }
 
     /// The live nodes that take the sessions of a draining one.
@@ -42,6 +42,6 @@ impl Cluster {
             let peer = self.shared.core.peer(name);
             peer.is_some_and(|peer| peer.status.lock().own_row(name).is_some_and(|row| row.is_draining))
         };
-        Elsewhere::others(&*self.shared.claims).into_iter().filter(|name| !is_draining(name)).collect()
+        ClusterRegistry::others(&*self.shared.claims).into_iter().filter(|name| !is_draining(name)).collect()
     }
 }

@@ -35,14 +35,14 @@ fn flood(from: &Node, to: &Node, sequence: u64, is_guess: bool) -> bool {
 }
 
 #[tokio::test]
-async fn flooded_copies_gather_and_arrive_in_order() {
+async fn flooded_messages_are_batched_in_order() {
     let nodes = cluster(10).await;
     let [a, b, ..] = &nodes[..] else { unreachable!() };
     assert!(!flood(a, b, 1, true) && !flood(a, b, 2, true));
     assert!(flood(a, b, 3, false), "a message for a known subscriber takes them along");
     assert!(!flood(a, b, 4, true));
     a.until("the last one has left by itself", || a.settled().len() == 5).await;
-    assert_eq!(b.post.sequences(), [1, 2, 3, 4]);
+    assert_eq!(b.mock.sequences(), [1, 2, 3, 4]);
     assert!((5..1_000).any(|sequence| flood(a, b, sequence, true)), "a full frame leaves at once");
 }
 
@@ -55,12 +55,12 @@ async fn small_cluster_floods_at_once() {
 /// Simulates a stall of one second.
 fn stall(node: &Node) {
     let now = node.core.time().0;
-    node.core.awake.runs(now + 1, Duration::ZERO);
-    node.core.awake.runs(now + 1_001, Duration::ZERO);
+    node.core.stalls.tick(now + 1, Duration::ZERO);
+    node.core.stalls.tick(now + 1_001, Duration::ZERO);
 }
 
 #[tokio::test]
-async fn late_node_of_large_cluster_grants_longer_leases() {
+async fn stall_in_large_cluster_extends_leases() {
     let nodes = cluster(10).await;
     let [a, b, ..] = &nodes[..] else { unreachable!() };
     let has_long_lease = || {
@@ -68,16 +68,16 @@ async fn late_node_of_large_cluster_grants_longer_leases() {
         b.core.hot.is_in_sync(b.slot(a), Instant::now() + a.core.lease)
     };
     b.until("its lease has a grace", has_long_lease).await;
-    assert_eq!(a.core.strain(), a.core.parts.settings.down_after);
+    assert_eq!(a.core.request_grace(), a.core.parts.settings.down_after);
     assert!(a.count("cluster.lease.prolonged") > 0);
     assert!(a.core.was_suspended(), "it must not take its own leases for a sign that all is well");
 }
 
 #[tokio::test]
-async fn late_node_of_small_cluster_grants_usual_leases() {
+async fn stall_in_small_cluster_keeps_leases() {
     let nodes = cluster(3).await;
     stall(&nodes[0]);
     assert_eq!(nodes[0].core.grace(), nodes[0].core.parts.settings.down_after);
-    assert_eq!(nodes[0].core.strain(), Duration::ZERO);
-    assert_eq!(serve::head(&nodes[0].core, &nodes[0].peer(&nodes[1]), 0).grace_ms, 0);
+    assert_eq!(nodes[0].core.request_grace(), Duration::ZERO);
+    assert_eq!(serve::grant_lease(&nodes[0].core, &nodes[0].peer(&nodes[1]), 0).grace_ms, 0);
 }

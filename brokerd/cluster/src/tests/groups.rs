@@ -8,12 +8,12 @@ use std::time::Duration;
 use brokerd_base::router::{Forward, Outbound, Outcome, PeerSet, Presence, Share, Subscriber, Ticket};
 use mqtt::{Message, MessageId, Qos};
 
-use super::node::{Node, Plan, connect};
+use super::node::{Node, NodeOptions, connect};
 
 const GROUP: &str = "$share/g/t";
 
 impl Node {
-    fn join(&self, group: &str, session: u32) {
+    fn join_group(&self, group: &str, session: u32) {
         let group: Arc<str> = group.into();
         let worker = u16::try_from(session % 2).unwrap();
         let subscriber = Subscriber { session, serial: 1, subscription_id: 0, worker, qos: Qos::AtLeastOnce, flags: 0 };
@@ -40,12 +40,12 @@ impl Node {
         self.core.forward(self.slot(to), &mut vec![outbound]);
     }
 
-    fn has(&self, presence: Presence, at: &Self) -> bool {
+    fn has_presence(&self, presence: Presence, at: &Self) -> bool {
         self.core.parts.index.groups().has(GROUP, presence, PeerSet::default().with(self.slot(at)), false)
     }
 
     fn has_online(&self, at: &Self) -> bool {
-        self.has(Presence::Behind, at)
+        self.has_presence(Presence::Behind, at)
     }
 }
 
@@ -56,16 +56,16 @@ fn texts(groups: &[&str]) -> Vec<Arc<str>> {
 #[tokio::test]
 async fn peers_know_if_a_group_is_online() {
     let (a, b) = (Node::start("a").await, Node::start("b").await);
-    b.join(GROUP, 1);
+    b.join_group(GROUP, 1);
     connect(&[&a, &b]).await;
-    a.until("it has the group", || a.has(Presence::Ready, &b)).await;
+    a.until("it has the group", || a.has_presence(Presence::Ready, &b)).await;
     b.set_presence(GROUP, 1, Presence::Behind);
-    a.until("the member is behind", || !a.has(Presence::Ready, &b)).await;
+    a.until("the member is behind", || !a.has_presence(Presence::Ready, &b)).await;
     assert!(a.has_online(&b));
     b.disconnect(GROUP, 1);
     a.until("the member is away", || !a.has_online(&b)).await;
     assert!(a.core.parts.index.holders(GROUP).1.contains(a.slot(&b)), "it is a member still");
-    b.join(GROUP, 2);
+    b.join_group(GROUP, 2);
     a.until("another is there", || a.has_online(&b)).await;
     b.core.parts.index.groups().unsubscribe(&GROUP.into(), 0, 2, |weight| b.core.group_changed(&GROUP.into(), weight));
     b.core.parts.index.groups().unsubscribe(&GROUP.into(), 1, 1, |weight| b.core.group_changed(&GROUP.into(), weight));
@@ -76,17 +76,17 @@ async fn peers_know_if_a_group_is_online() {
 }
 
 #[tokio::test]
-async fn a_peer_serves_the_groups_that_it_is_told_to_and_no_other() {
+async fn peer_serves_only_the_named_groups() {
     let (a, b) = (Node::start("a").await, Node::start("b").await);
     connect(&[&a, &b]).await;
-    b.join(GROUP, 1);
+    b.join_group(GROUP, 1);
     b.subscribe("t", 2);
     a.send(&b, 1, None);
     a.send(&b, 2, Some(Share { serve: texts(&[GROUP]), ..Share::default() }));
     a.send(&b, 3, Some(Share { serve: texts(&[GROUP]), only_groups: true, ..Share::default() }));
     a.send(&b, 4, Some(Share { serve: texts(&["$share/g/elsewhere"]), only_groups: true, ..Share::default() }));
     a.until("all are acknowledged", || a.settled().len() == 4).await;
-    let mut got = b.post.sequences();
+    let mut got = b.mock.sequences();
     got.sort_unstable();
     assert_eq!(got, [1, 2, 2, 3], "plain; plain and member; member; a group that the topic does not match");
 }
@@ -103,10 +103,10 @@ async fn flood_two_members(take_ids: [bool; 2]) {
     let (a, b, c) = (Node::start("a").await, Node::start("b").await, Node::start("c").await);
     connect(&[&a, &b, &c]).await;
     for (node, is_so) in [&b, &c].into_iter().zip(take_ids) {
-        a.core.hot.flood.takes_ids(a.slot(node), is_so);
+        a.core.hot.flood.set_reads_ids(a.slot(node), is_so);
     }
-    b.join(GROUP, 1);
-    c.join(GROUP, 1);
+    b.join_group(GROUP, 1);
+    c.join_group(GROUP, 1);
     let knows = |one: &Node, other: &Node| one.core.parts.index.holders(GROUP).1.contains(one.slot(other));
     b.until("it knows of the other", || knows(&b, &c)).await;
     c.until("it knows of the other", || knows(&c, &b)).await;
@@ -117,7 +117,7 @@ async fn flood_two_members(take_ids: [bool; 2]) {
         }
     }
     a.until("all are acknowledged", || a.settled().len() == 6).await;
-    let mut got = [b.post.sequences(), c.post.sequences()].concat();
+    let mut got = [b.mock.sequences(), c.mock.sequences()].concat();
     got.sort_unstable();
     assert_eq!(got, [1, 3], "each unserved message once, and none that is served");
 }
@@ -125,20 +125,20 @@ async fn flood_two_members(take_ids: [bool; 2]) {
 #[tokio::test]
 async fn group_messages_of_lost_peer_reach_a_worker() {
     let settings = |settings: &mut brokerd_config::Cluster| settings.down_after = Duration::from_millis(300);
-    let a = Node::start_as("a", Plan { settings, ..Plan::default() }).await;
+    let a = Node::start_with("a", NodeOptions { settings, ..NodeOptions::default() }).await;
     let b = Node::start("b").await;
     connect(&[&a, &b]).await;
-    b.join(GROUP, 1);
-    b.post.holds.store(true, Ordering::SeqCst);
+    b.join_group(GROUP, 1);
+    b.mock.is_holding.store(true, Ordering::SeqCst);
     let share = Share { serve: texts(&[GROUP]), only_groups: true, ..Share::default() };
     a.send(&b, 7, Some(share.clone()));
-    b.until("it has it", || b.post.sequences() == [7]).await;
+    b.until("it has it", || b.mock.sequences() == [7]).await;
     let slot = a.slot(&b);
-    a.post.holds.store(true, Ordering::SeqCst);
+    a.mock.is_holding.store(true, Ordering::SeqCst);
     drop(b);
-    a.until("a worker here has it", || a.post.sequences() == [7]).await;
+    a.until("a worker here has it", || a.mock.sequences() == [7]).await;
     assert_eq!(a.settled(), [], "not before it is carried out");
-    a.post.let_go();
+    a.mock.release();
     assert_eq!(a.settled(), [(7, Outcome::Done)]);
     assert_eq!(a.count("messages.dropped.peer_down"), 0, "it is not lost");
     let mut late = Message::new("t", &[], b"");
@@ -147,5 +147,5 @@ async fn group_messages_of_lost_peer_reach_a_worker() {
         slot,
         &mut vec![Outbound { message: Arc::new(late), ticket: None, share: Some(Arc::new(share)), retained_at: 0 }],
     );
-    assert_eq!(a.post.sequences(), [7, 8], "what comes later goes the same way");
+    assert_eq!(a.mock.sequences(), [7, 8], "what comes later goes the same way");
 }

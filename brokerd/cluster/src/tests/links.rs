@@ -11,14 +11,14 @@ use tokio::time::Instant;
 
 use super::super::MemberState;
 use super::super::gossip::PublishedState;
-use super::node::{Node, Plan, connect};
-use crate::members::core::Visitor;
-use crate::members::liveness::Sight;
+use super::node::{Node, NodeOptions, connect};
+use crate::members::core::PeerHello;
+use crate::members::liveness::GossipStatus;
 use crate::peering::handshake::HandshakeError;
 use crate::peering::{dial, handshake};
-use crate::routes::lease::PROBE;
+use crate::routes::lease::MIN_INTERVAL;
 
-fn answer(id: u64, generation: u64, version: u64, hash: u128) -> proto::peer::Head {
+fn lease_response(id: u64, generation: u64, version: u64, hash: u128) -> proto::peer::Head {
     let hash = hash.to_be_bytes().to_vec().into();
     proto::peer::Head { id, generation, version, hash, ..Default::default() }
 }
@@ -65,12 +65,12 @@ async fn trap_2_second_subscriber_waits_for_first_row() {
 }
 
 #[tokio::test]
-async fn a_peer_is_flooded_from_its_hello_until_its_rows_are_here() {
+async fn peer_is_flooded_until_its_routes_arrive() {
     let (a, b) = (Node::start("a").await, Node::start("b").await);
     for session in 0..5_000 {
         b.subscribe(&format!("t/{session}"), session);
     }
-    a.sees(&[a.sight(), b.sight()]);
+    a.set_gossip(&[a.as_member(), b.as_member()]);
     // Nobody is flooded before the first task runs. At any later moment, the routes are complete or b is flooded.
     let looks = || !a.is_up(&b) || a.floods(&b) || a.peer(&b).remote.lock().len() == 5_000;
     a.until("it is in sync", || {
@@ -83,35 +83,35 @@ async fn a_peer_is_flooded_from_its_hello_until_its_rows_are_here() {
 }
 
 #[tokio::test]
-async fn trap_1_sync_needs_rows_of_the_question() {
+async fn trap_1_sync_needs_rows_of_the_lease() {
     let a = Node::start("a").await;
     let address = a.address;
-    let visitor = |generation| Visitor { name: "b".to_owned(), generation, address, version: String::new() };
-    let peer = a.core.meet(&visitor(5), Instant::now()).unwrap();
-    peer.gone.cancel(); // nobody dials: only the frames below arrive
+    let visitor = |generation| PeerHello { name: "b".to_owned(), generation, address, version: String::new() };
+    let peer = a.core.on_hello(&visitor(5), Instant::now()).unwrap();
+    peer.removed.cancel(); // nobody dials: only the frames below arrive
     let floods = || a.core.flood().contains(peer.slot);
     assert!(floods(), "from its hello on");
-    let id = peer.lease.lock().ask(Instant::now(), Duration::MAX).id;
-    dial::lease_answered(&a.core, &peer, &answer(id, 5, 2, 1));
+    let id = peer.lease.lock().request(Instant::now(), Duration::MAX).id;
+    dial::on_lease_response(&a.core, &peer, &lease_response(id, 5, 2, 1));
     assert!(floods(), "two rows are missing");
-    dial::apply(&a.core, &peer, rows(0)).unwrap();
+    dial::apply_rows(&a.core, &peer, rows(0)).unwrap();
     assert!(floods(), "one row is missing");
-    dial::apply(&a.core, &peer, rows(1)).unwrap();
+    dial::apply_rows(&a.core, &peer, rows(1)).unwrap();
     assert!(!floods(), "all that it was asked for is here");
     assert!(a.core.parts.index.holders("x").1.contains(peer.slot));
-    let ask = || peer.lease.lock().ask(Instant::now(), Duration::MAX).id;
-    dial::lease_answered(&a.core, &peer, &answer(ask(), 5, 2, 1));
+    let ask = || peer.lease.lock().request(Instant::now(), Duration::MAX).id;
+    dial::on_lease_response(&a.core, &peer, &lease_response(ask(), 5, 2, 1));
     assert!(floods(), "the digest differs");
-    assert!(dial::apply(&a.core, &peer, rows(7)).is_ok(), "passed over: a snapshot was asked for");
+    assert!(dial::apply_rows(&a.core, &peer, rows(7)).is_ok(), "passed over: a snapshot was asked for");
     assert!(floods());
     let snapshot = proto::peer::Rows { snapshot: true, first: true, last: true, version: 8, ..rows(0) };
-    dial::apply(&a.core, &peer, snapshot).unwrap();
-    dial::lease_answered(&a.core, &peer, &answer(ask(), 4, 8, 0));
+    dial::apply_rows(&a.core, &peer, snapshot).unwrap();
+    dial::on_lease_response(&a.core, &peer, &lease_response(ask(), 4, 8, 0));
     assert!(floods(), "the answer of another generation");
     let hash = peer.remote.lock().head().hash;
-    dial::lease_answered(&a.core, &peer, &answer(ask(), 5, 8, hash));
+    dial::on_lease_response(&a.core, &peer, &lease_response(ask(), 5, 8, hash));
     assert!(!floods());
-    a.core.renew(peer.clone(), 6, address, Instant::now()).unwrap();
+    a.core.on_restart(peer.clone(), 6, address, Instant::now()).unwrap();
     assert!(a.core.parts.index.holders("x").1.is_empty());
     assert!(!a.core.up().contains(peer.slot), "until the hello of the new generation");
 }
@@ -121,8 +121,8 @@ async fn more_peers_than_slots_are_refused() {
     let a = Node::start("a").await;
     let address = a.address;
     let meet = |number: u32| {
-        let visitor = Visitor { name: format!("n{number}"), generation: 1, address, version: String::new() };
-        a.core.meet(&visitor, Instant::now())
+        let visitor = PeerHello { name: format!("n{number}"), generation: 1, address, version: String::new() };
+        a.core.on_hello(&visitor, Instant::now())
     };
     let mut slots: Vec<u8> = (0..128).map(|number| meet(number).unwrap().slot.0).collect();
     slots.sort_unstable();
@@ -138,16 +138,16 @@ async fn more_peers_than_slots_are_refused() {
 async fn trap_1_lost_link_floods_until_lease_ends() {
     let (a, b) = (Node::start("a").await, Node::start("b").await);
     connect(&[&a, &b]).await;
-    b.peer(&a).gone.cancel(); // b stops asking, like a stopped process
+    b.peer(&a).removed.cancel(); // b stops asking, like a stopped process
     let cut = Instant::now();
-    b.cut(&a);
+    b.close_links(&a);
     b.until("it knows that it may have missed rows", || b.floods(&a)).await;
     let version = a.subscribe("x", 1);
     let began = Instant::now();
     if a.core.when_live(version, ticket(1)) {
         let since = cut.elapsed();
         let lease = a.core.lease;
-        assert!(since > lease - 5 * PROBE, "{since:?} after its last answer, and b may still believe its lease");
+        assert!(since > lease - 5 * MIN_INTERVAL, "{since:?} after its last answer, and b may still believe its lease");
     } else {
         a.until("the lease is over", || a.settled() == [(1, Outcome::Done)]).await;
     }
@@ -155,7 +155,7 @@ async fn trap_1_lost_link_floods_until_lease_ends() {
 }
 
 #[tokio::test]
-async fn a_differing_set_at_the_same_version_is_found_and_mended() {
+async fn diverged_routes_are_detected_and_repaired() {
     let (a, b) = (Node::start("a").await, Node::start("b").await);
     connect(&[&a, &b]).await;
     for session in 0..3 {
@@ -175,7 +175,7 @@ async fn a_differing_set_at_the_same_version_is_found_and_mended() {
 }
 
 #[tokio::test]
-async fn a_new_generation_starts_anew_and_the_old_rows_are_gone() {
+async fn new_generation_replaces_old_routes() {
     let (a, b) = (Node::start("a").await, Node::start("b").await);
     connect(&[&a, &b]).await;
     let old = b.subscribe("old", 1);
@@ -183,7 +183,7 @@ async fn a_new_generation_starts_anew_and_the_old_rows_are_gone() {
         b.until("the row is at a", || b.settled().len() == 1).await;
     }
     drop(b);
-    let again = Node::start_as("b", Plan { generation: 2, ..Plan::default() }).await;
+    let again = Node::start_with("b", NodeOptions { generation: 2, ..NodeOptions::default() }).await;
     again.subscribe("new", 1);
     connect(&[&a, &again]).await;
     assert!(a.core.parts.index.holders("old").1.is_empty());
@@ -193,15 +193,17 @@ async fn a_new_generation_starts_anew_and_the_old_rows_are_gone() {
 
 #[tokio::test]
 async fn duplicate_node_name_is_refused() {
-    let plan = Plan { settings: |settings| settings.route_grace = Duration::from_secs(1), ..Plan::default() };
-    let (a, b) = (Node::start_as("a", plan).await, Node::start("b").await);
+    let plan =
+        NodeOptions { settings: |settings| settings.route_grace = Duration::from_secs(1), ..NodeOptions::default() };
+    let (a, b) = (Node::start_with("a", plan).await, Node::start("b").await);
     connect(&[&a, &b]).await;
     let settings = |settings: &mut brokerd_config::Cluster| {
         (settings.join_timeout, settings.peer_timeout) = (Duration::from_millis(150), Duration::from_millis(500));
     };
-    let copy = Node::start_as("b", Plan { generation: 2, has_seeds: true, settings, ..Plan::default() }).await;
+    let copy =
+        Node::start_with("b", NodeOptions { generation: 2, has_seeds: true, settings, ..NodeOptions::default() }).await;
     for node in [&a, &copy] {
-        node.sees(&[a.sight(), copy.sight()]);
+        node.set_gossip(&[a.as_member(), copy.as_member()]);
     }
     let alarms = |node: &Node| node.core.parts.alarms.active().into_iter().map(|alarm| (alarm.name, alarm.subject));
     let is_told = |node: &Node| alarms(node).any(|alarm| alarm == ("same_name", "b".to_owned()));
@@ -221,9 +223,9 @@ async fn duplicate_node_name_is_refused() {
     a.until("the alarm is over", || !is_told(&a)).await;
     // Generations are comparable only on one machine. The first node returns although its generation is lower.
     drop(copy);
-    let again = Node::start_as("b", Plan { has_seeds: true, ..Plan::default() }).await;
+    let again = Node::start_with("b", NodeOptions { has_seeds: true, ..NodeOptions::default() }).await;
     for node in [&a, &again] {
-        node.sees(&[a.sight(), again.sight()]);
+        node.set_gossip(&[a.as_member(), again.as_member()]);
     }
     a.until("the first one is back", || a.is_synced(&again)).await;
     assert_eq!(a.peer(&again).status.lock().generation, 1);
@@ -232,19 +234,19 @@ async fn duplicate_node_name_is_refused() {
 #[tokio::test]
 async fn wrong_secret_cluster_or_name_is_refused() {
     let a = Node::start("a").await;
-    let refused = async |name: &str, plan: Plan| {
-        let stranger = Node::start_as(name, plan).await;
+    let refused = async |name: &str, plan: NodeOptions| {
+        let stranger = Node::start_with(name, plan).await;
         match handshake::dial(&stranger.core, a.address, Link::Control, 1).await {
             Err(HandshakeError::Refused(refused)) => (refused.reason().as_str_name(), refused.cluster),
             Err(error) => panic!("{error}"),
             Ok(_) => panic!("it was let in"),
         }
     };
-    let plan = Plan { secret: "another secret, long", ..Plan::default() };
+    let plan = NodeOptions { secret: "another secret, long", ..NodeOptions::default() };
     assert_eq!(refused("b", plan).await, ("REASON_SECRET", "c".to_owned()));
-    let plan = Plan { cluster: "other", ..Plan::default() };
+    let plan = NodeOptions { cluster: "other", ..NodeOptions::default() };
     assert_eq!(refused("b", plan).await, ("REASON_CLUSTER", "c".to_owned()));
-    assert_eq!(refused("a", Plan::default()).await, ("REASON_SAME_NAME", "c".to_owned()));
+    assert_eq!(refused("a", NodeOptions::default()).await, ("REASON_SAME_NAME", "c".to_owned()));
     a.until("they are counted", || a.count("cluster.peer.refused") == 3).await;
     assert!(a.core.all_peers().is_empty());
 }
@@ -252,9 +254,9 @@ async fn wrong_secret_cluster_or_name_is_refused() {
 #[tokio::test]
 async fn trap_7_joiner_with_fast_clock_is_refused() {
     let a = Node::start("a").await;
-    let b = Node::start_as(
+    let b = Node::start_with(
         "b",
-        Plan { settings: |settings| settings.max_clock_skew = Duration::MAX / 4, ..Plan::default() },
+        NodeOptions { settings: |settings| settings.max_clock_skew = Duration::MAX / 4, ..NodeOptions::default() },
     )
     .await;
     let ahead = b.core.parts.clock.now() + 3_600_000_000;
@@ -269,7 +271,7 @@ async fn trap_7_joiner_with_fast_clock_is_refused() {
 }
 
 #[tokio::test]
-async fn a_strangers_bytes_on_the_peer_port_change_nothing() {
+async fn garbage_on_peer_port_changes_nothing() {
     let (a, b) = (Node::start("a").await, Node::start("b").await);
     connect(&[&a, &b]).await;
     for junk in [&b"GET / HTTP/1.1\r\n\r\n"[..], &[0xff; 2_000], &[0x16, 3, 1, 0xff, 0xff], &[0; 9_000]] {
@@ -289,15 +291,15 @@ async fn a_strangers_bytes_on_the_peer_port_change_nothing() {
 async fn trap_16_joiner_waits_for_members_of_its_seed() {
     let (a, b) = (Node::start("a").await, Node::start("b").await);
     connect(&[&a, &b]).await;
-    let c = Node::start_as("c", Plan { has_seeds: true, ..Plan::default() }).await;
-    c.sees(&[c.sight(), a.sight()]);
+    let c = Node::start_with("c", NodeOptions { has_seeds: true, ..NodeOptions::default() }).await;
+    c.set_gossip(&[c.as_member(), a.as_member()]);
     c.until("it is in sync with its seed, which lists it", || {
         let lists_both = |node: &Node| node.peer(&a).status.lock().list.names().count() == 3;
         c.is_synced(&a) && lists_both(&c)
     })
     .await;
     assert!(!*c.ready_rx.borrow(), "b is listed by a, and c has not met it");
-    c.sees(&[c.sight(), a.sight(), b.sight()]);
+    c.set_gossip(&[c.as_member(), a.as_member(), b.as_member()]);
     c.until("it is ready", || *c.ready_rx.borrow()).await;
     assert!(c.is_synced(&b));
     b.until("c is up there too", || b.peer(&c).status.lock().state("c") == MemberState::Up).await;
@@ -306,13 +308,13 @@ async fn trap_16_joiner_waits_for_members_of_its_seed() {
 #[tokio::test]
 async fn silent_seeds_let_node_serve_alone() {
     let settings = |settings: &mut brokerd_config::Cluster| settings.join_timeout = Duration::from_millis(150);
-    let a = Node::start_as("a", Plan { has_seeds: true, settings, ..Plan::default() }).await;
+    let a = Node::start_with("a", NodeOptions { has_seeds: true, settings, ..NodeOptions::default() }).await;
     a.until("it serves", || *a.ready_rx.borrow()).await;
     assert!(a.core.parts.time.uptime() >= Duration::from_millis(150));
-    assert!(a.core.own.lock().trouble.contains("no seed answers"));
+    assert!(a.core.local.lock().error.contains("no seed answers"));
     let b = Node::start("b").await;
     connect(&[&a, &b]).await;
-    a.until("the alarm is over", || a.core.own.lock().trouble.is_empty()).await;
+    a.until("the alarm is over", || a.core.local.lock().error.is_empty()).await;
 }
 
 #[tokio::test]
@@ -321,11 +323,11 @@ async fn trap_12_killed_peer_is_down_after_gossip() {
     connect(&[&a, &b]).await;
     b.subscribe("x", 1);
     a.until("it has the row", || a.peer(&b).remote.lock().len() == 1).await;
-    let mut sight = b.sight();
+    let mut sight = b.as_member();
     sight.alive = false;
-    a.sees(&[a.sight(), sight.clone()]);
+    a.set_gossip(&[a.as_member(), sight.clone()]);
     let peer = a.peer(&b);
-    a.until("it has heard gossip", || peer.status.lock().sight == Sight::Dead).await;
+    a.until("it has heard gossip", || peer.status.lock().gossip == GossipStatus::Dead).await;
     assert!(a.is_up(&b), "gossip alone does not make it down: its stream is there");
     drop(b);
     a.until("it is down", || !a.core.up().contains(peer.slot)).await;
@@ -334,12 +336,12 @@ async fn trap_12_killed_peer_is_down_after_gossip() {
 }
 
 #[tokio::test]
-async fn leaving_member_may_rejoin_anew() {
+async fn leaving_member_is_dropped_and_refused() {
     let (a, b) = (Node::start("a").await, Node::start("b").await);
     connect(&[&a, &b]).await;
     b.subscribe("x", 1);
     a.until("it has the row", || a.core.parts.index.holders("x").1.contains(a.slot(&b))).await;
-    b.core.own.lock().state = PublishedState::Leaving;
+    b.core.local.lock().state = PublishedState::Leaving;
     b.core.changed.notify_one();
     a.until("its rows are gone", || a.core.parts.index.holders("x").1.is_empty()).await;
     assert!(!a.is_up(&b));
@@ -363,33 +365,33 @@ async fn dial_for_another_name_leaves_the_links_alone() {
 #[tokio::test]
 async fn down_peer_is_masked_until_it_answers() {
     let settings = |settings: &mut brokerd_config::Cluster| settings.down_after = Duration::from_millis(200);
-    let a = Node::start_as("a", Plan { settings, ..Plan::default() }).await;
+    let a = Node::start_with("a", NodeOptions { settings, ..NodeOptions::default() }).await;
     let b = Node::start("b").await;
     connect(&[&a, &b]).await;
     b.subscribe("x", 1);
     a.until("it has the row", || a.peer(&b).remote.lock().len() == 1 && a.is_synced(&b)).await;
     // Gossip reports an address where nothing listens, and the old links are closed.
-    let (right, mut wrong) = (b.sight(), b.sight());
+    let (right, mut wrong) = (b.as_member(), b.as_member());
     wrong.address.set_port(1);
     let peer = a.peer(&b);
-    a.sees(&[a.sight(), wrong.clone()]);
+    a.set_gossip(&[a.as_member(), wrong.clone()]);
     a.until("it has heard it", || peer.status.lock().address == wrong.address).await;
-    a.cut(&b);
+    a.close_links(&b);
     a.until("b is down", || !a.is_up(&b)).await;
     assert!(a.core.parts.index.holders("x").1.contains(peer.slot), "masked, not forgotten");
-    a.sees(&[a.sight(), right]);
+    a.set_gossip(&[a.as_member(), right]);
     a.until("b is used again", || a.is_synced(&b)).await;
     assert!(a.core.parts.index.holders("x").1.contains(peer.slot));
     assert_eq!(a.count("cluster.rows.received"), 1, "its rows did not have to come again");
 }
 
 #[tokio::test]
-async fn rows_of_a_peer_that_stays_down_are_forgotten_after_the_grace() {
+async fn routes_of_down_peer_expire_after_grace() {
     let settings = |settings: &mut brokerd_config::Cluster| {
         settings.down_after = Duration::from_millis(100);
         settings.route_grace = Duration::from_millis(300);
     };
-    let a = Node::start_as("a", Plan { settings, ..Plan::default() }).await;
+    let a = Node::start_with("a", NodeOptions { settings, ..NodeOptions::default() }).await;
     let b = Node::start("b").await;
     connect(&[&a, &b]).await;
     b.subscribe("x", 1);
@@ -417,12 +419,12 @@ async fn ticket_keys_reach_peers_before_use() {
 }
 
 #[tokio::test]
-async fn alarm_about_refused_nodes_stays_with_one_of_them() {
+async fn wrong_secret_alarm_keeps_first_address() {
     let (a, now) = (Node::start("a").await, Instant::now());
     let [first, second] = [1, 2].map(|last| IpAddr::from([192, 0, 2, last]));
     let refused = |from: IpAddr, after: u64| {
-        a.core.refused_stranger(from, now + Duration::from_secs(after));
-        a.core.stranger.lock().map(|(from, _)| from)
+        a.core.record_wrong_secret(from, now + Duration::from_secs(after));
+        a.core.wrong_secret.lock().map(|(from, _)| from)
     };
     assert_eq!(refused(first, 0), Some(first));
     assert_eq!(refused(second, 10), Some(first), "both try again and again");

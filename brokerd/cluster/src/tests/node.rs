@@ -22,7 +22,7 @@ use tokio::sync::Notify;
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 
-use super::super::discovery::Outlook;
+use super::super::discovery::SearchStatus;
 use super::super::gossip::{GossipMember, Members, PublishedState, RouteHead};
 use super::super::monitor::{GossipPublisher, Monitor, Registry};
 use super::super::secret::Ring;
@@ -30,8 +30,8 @@ use super::super::versions;
 use crate::links::identity::Identity;
 use crate::members::core::{Core, Parts};
 use crate::members::peer::Peer;
-use crate::messages::hot::Tally;
-use crate::messages::replica::{Replica, RetainedParts};
+use crate::messages::hot::SharedCounters;
+use crate::messages::replica::{RetainedParts, RetainedReplica};
 use crate::monitor::known_addresses::KnownPeers;
 use crate::peering::{accept, forward, retained};
 
@@ -39,20 +39,20 @@ pub(super) const SECRET: &str = "a secret of sixteen bytes";
 
 /// Mailboxes that record deliveries and can delay them.
 #[derive(Default)]
-pub(super) struct Post {
+pub(super) struct MockMailboxes {
     pub(super) delivered: Mutex<Vec<(String, u64)>>,
     pub(super) settled: Mutex<Vec<(u64, Outcome)>>,
     pub(super) is_full: AtomicBool,
     /// Whether deliveries are recorded but not completed until `release`.
-    pub(super) holds: AtomicBool,
+    pub(super) is_holding: AtomicBool,
     held: Mutex<Vec<Arc<OnDelivered>>>,
     pub(super) relieved: AtomicBool,
     pub(super) changed: Notify,
 }
 
-impl Post {
-    pub(super) fn let_go(&self) {
-        self.holds.store(false, Ordering::SeqCst);
+impl MockMailboxes {
+    pub(super) fn release(&self) {
+        self.is_holding.store(false, Ordering::SeqCst);
         let held = std::mem::take(&mut *self.held.lock());
         drop(held);
     }
@@ -65,7 +65,7 @@ impl Post {
     }
 }
 
-impl Mailboxes for Post {
+impl Mailboxes for MockMailboxes {
     fn workers(&self) -> usize {
         2
     }
@@ -76,7 +76,7 @@ impl Mailboxes for Post {
             let entry = (delivery.message.topic().to_owned(), delivery.message.id.sequence);
             self.delivered.lock().push(entry);
         }
-        if self.holds.load(Ordering::SeqCst) {
+        if self.is_holding.load(Ordering::SeqCst) {
             self.held.lock().extend(done);
         }
         self.changed.notify_waiters();
@@ -104,18 +104,18 @@ impl Mailboxes for Post {
     }
 }
 
-struct Silent;
+struct NoOp;
 
-impl GossipPublisher for Silent {
-    fn state(&self, _: PublishedState) -> Boxed<'_, ()> {
+impl GossipPublisher for NoOp {
+    fn publish_state(&self, _: PublishedState) -> Boxed<'_, ()> {
         Box::pin(std::future::ready(()))
     }
-    fn head(&self, _: RouteHead) -> Boxed<'_, ()> {
+    fn publish_head(&self, _: RouteHead) -> Boxed<'_, ()> {
         Box::pin(std::future::ready(()))
     }
 }
 
-impl Registry for Silent {
+impl Registry for NoOp {
     fn on_view(&self, _: Vec<String>) {}
     fn is_in_sync(&self) -> bool {
         true
@@ -126,17 +126,17 @@ impl Registry for Silent {
 pub(super) struct Node {
     pub(super) name: String,
     pub(super) core: Arc<Core>,
-    pub(super) post: Arc<Post>,
+    pub(super) mock: Arc<MockMailboxes>,
     pub(super) address: SocketAddr,
     pub(super) members_tx: watch::Sender<Members>,
     pub(super) ready_rx: watch::Receiver<bool>,
     pub(super) failed_rx: watch::Receiver<Option<String>>,
     pub(super) metrics: Metrics,
-    looked_rx: watch::Receiver<u64>,
+    checked_rx: watch::Receiver<u64>,
     _tasks: JoinSet<()>,
 }
 
-pub(super) struct Plan {
+pub(super) struct NodeOptions {
     pub(super) secret: &'static str,
     pub(super) cluster: &'static str,
     pub(super) generation: u64,
@@ -146,10 +146,10 @@ pub(super) struct Plan {
     pub(super) sessions_move: bool,
     pub(super) tombstone_ttl: Duration,
     /// The retained messages from before a restart, and the time when the node ended.
-    pub(super) earlier: Option<(Arc<Retained>, u64)>,
+    pub(super) restored: Option<(Arc<Retained>, u64)>,
 }
 
-impl Default for Plan {
+impl Default for NodeOptions {
     fn default() -> Self {
         Self {
             secret: SECRET,
@@ -160,7 +160,7 @@ impl Default for Plan {
             max_retained: usize::MAX,
             sessions_move: false,
             tombstone_ttl: Duration::from_secs(3600),
-            earlier: None,
+            restored: None,
         }
     }
 }
@@ -195,13 +195,13 @@ pub(super) fn settings(cluster: &str, secret: &str) -> config::Cluster {
 
 impl Node {
     pub(super) async fn start(name: &str) -> Self {
-        Self::start_as(name, Plan::default()).await
+        Self::start_with(name, NodeOptions::default()).await
     }
 
-    pub(super) async fn start_as(name: &str, plan: Plan) -> Self {
+    pub(super) async fn start_with(name: &str, plan: NodeOptions) -> Self {
         let listener = TcpListener::bind(("127.0.0.1", 0)).await.unwrap();
         let address = listener.local_addr().unwrap();
-        let (post, metrics) = (Arc::new(Post::default()), Metrics::default());
+        let (post, metrics) = (Arc::new(MockMailboxes::default()), Metrics::default());
         let mut settings = settings(plan.cluster, plan.secret);
         (plan.settings)(&mut settings);
         let parts = Parts {
@@ -217,16 +217,16 @@ impl Node {
             time: brokerd_base::time::NodeClock::start(),
             index: Arc::new(Index::default()),
             mailboxes: post.clone(),
-            tally: Tally::new(metrics.block()),
+            counters: SharedCounters::new(metrics.block()),
         };
         let limits = Limits { max_messages: plan.max_retained, max_bytes: 1 << 30 };
         let since = parts.clock.now();
-        let (store, ended) = match plan.earlier {
+        let (store, ended) = match plan.restored {
             Some((store, ended)) => (store, Some(ended)),
             None => (Arc::new(Retained::replicated(limits, plan.tombstone_ttl)), None),
         };
         let retained = RetainedParts { store, keeper: None, since, ended };
-        let replica = Replica::new(retained, parts.clock.clone(), Tally::new(metrics.block()));
+        let replica = RetainedReplica::new(retained, parts.clock.clone(), SharedCounters::new(metrics.block()));
         let core = Arc::new(Core::new(parts, replica, plan.generation, address));
         let members_tx = watch::Sender::new(Members::default());
         let (ready_tx, ready_rx) = watch::channel(false);
@@ -235,17 +235,17 @@ impl Node {
         let monitor = Monitor {
             core: core.clone(),
             members: members_tx.subscribe(),
-            publisher: Arc::new(Silent),
-            registry: Arc::new(Silent),
+            publisher: Arc::new(NoOp),
+            registry: Arc::new(NoOp),
             ready_tx,
             failed_tx,
-            looked_tx,
+            checked_tx: looked_tx,
             has_seeds: plan.has_seeds,
-            outlook: Outlook::unknown(),
-            began: Instant::now(),
-            was_complete: false,
-            is_let_in: false,
-            was_shut_out: false,
+            search_status: SearchStatus::unknown(),
+            started_at: Instant::now(),
+            was_synced: false,
+            is_admitted: false,
+            was_refused: false,
             known_peers: KnownPeers::new().0,
         };
         let mut tasks = JoinSet::new();
@@ -255,11 +255,22 @@ impl Node {
         let for_rows = core.clone();
         tasks.spawn(async move { forward::run(&for_rows).await });
         let name = name.to_owned();
-        Self { name, core, post, address, members_tx, ready_rx, metrics, failed_rx, looked_rx, _tasks: tasks }
+        Self {
+            name,
+            core,
+            mock: post,
+            address,
+            members_tx,
+            ready_rx,
+            metrics,
+            failed_rx,
+            checked_rx: looked_rx,
+            _tasks: tasks,
+        }
     }
 
-    pub(super) fn sight(&self) -> GossipMember {
-        let (own, head) = (self.core.own.lock().clone(), self.core.routes.head());
+    pub(super) fn as_member(&self) -> GossipMember {
+        let (own, head) = (self.core.local.lock().clone(), self.core.routes.head());
         GossipMember {
             name: self.name.clone(),
             generation: own.generation,
@@ -273,7 +284,7 @@ impl Node {
         }
     }
 
-    pub(super) fn sees(&self, others: &[GossipMember]) {
+    pub(super) fn set_gossip(&self, others: &[GossipMember]) {
         let members: BTreeMap<_, _> = others.iter().map(|member| (member.name.clone(), member.clone())).collect();
         self.members_tx.send_replace(Arc::new(members));
     }
@@ -327,29 +338,29 @@ impl Node {
             is_this_life && self.core.up().contains(peer.slot) && self.core.hot.is_in_sync(peer.slot, Instant::now())
         })
     }
-    pub(super) fn cut(&self, other: &Self) {
-        self.peer(other).pair.lock().cancel();
+    pub(super) fn close_links(&self, other: &Self) {
+        self.peer(other).links_token.lock().cancel();
     }
     pub(super) fn settled(&self) -> Vec<(u64, Outcome)> {
-        self.post.settled.lock().clone()
+        self.mock.settled.lock().clone()
     }
     pub(super) fn count(&self, name: &str) -> u64 {
         self.metrics.totals().iter().find(|(known, _)| *known == name).map_or(0, |(_, n)| *n)
     }
 
     /// Signals every check of the members.
-    pub(super) fn looks(&self) -> watch::Receiver<u64> {
-        let mut looked_rx = self.looked_rx.clone();
+    pub(super) fn checks(&self) -> watch::Receiver<u64> {
+        let mut looked_rx = self.checked_rx.clone();
         looked_rx.mark_unchanged();
         looked_rx
     }
 
     /// Waits for a condition. Checks it whenever this node has checked its members or its mailboxes have changed.
     pub(super) async fn until(&self, what: &str, condition: impl Fn() -> bool) {
-        let mut looked_rx = self.looked_rx.clone();
+        let mut looked_rx = self.checked_rx.clone();
         let wait = async {
             loop {
-                let changed = self.post.changed.notified();
+                let changed = self.mock.changed.notified();
                 if condition() {
                     return;
                 }
@@ -366,9 +377,9 @@ impl Node {
 
 /// Introduces all nodes to each other and waits until they are in sync.
 pub(super) async fn connect(nodes: &[&Node]) {
-    let sights: Vec<GossipMember> = nodes.iter().map(|node| node.sight()).collect();
+    let sights: Vec<GossipMember> = nodes.iter().map(|node| node.as_member()).collect();
     for node in nodes {
-        node.sees(&sights);
+        node.set_gossip(&sights);
     }
     for node in nodes {
         let others = || nodes.iter().filter(|other| other.name != node.name);

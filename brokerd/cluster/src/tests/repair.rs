@@ -5,11 +5,11 @@ use std::sync::Arc;
 use super::super::RouteSum;
 use super::node::{Node, connect};
 
-fn held(node: &Node, of: &Node) -> RouteSum {
-    node.core.held(&node.peer(of))
+fn remote_sum(node: &Node, of: &Node) -> RouteSum {
+    node.core.route_sum(&node.peer(of))
 }
 
-fn live(node: &Node) -> RouteSum {
+fn local_sum(node: &Node) -> RouteSum {
     RouteSum::of(&node.core.parts.index.local_filters())
 }
 
@@ -20,18 +20,18 @@ async fn differing_routes_are_fetched_again() {
         b.subscribe(filter, u32::try_from(session).unwrap());
     }
     connect(&[&a, &b]).await;
-    assert_eq!(held(&a, &b), live(&b));
+    assert_eq!(remote_sum(&a, &b), local_sum(&b));
     let slot = a.slot(&b);
     a.core.parts.index.remove_remote("x", slot);
     a.core.parts.index.add_remote("ghost", slot);
-    assert_ne!(held(&a, &b), live(&b), "the number is the same, the set is not");
+    assert_ne!(remote_sum(&a, &b), local_sum(&b), "the number is the same, the set is not");
     let mut texts = a.core.index_of(&a.peer(&b)).texts(&b.core.parts.index.local_filters());
     texts.sort_unstable();
     assert_eq!(texts, ["(filters without a subscriber: 1)", "y/+", "z/#"].map(Arc::<str>::from));
-    a.core.pull_again(&a.peer(&b));
+    a.core.resync_routes(&a.peer(&b));
     assert!(a.floods(&b), "messages for `x` would be lost");
     a.until("it is in sync", || a.is_synced(&b)).await;
-    assert_eq!(held(&a, &b), live(&b));
+    assert_eq!(remote_sum(&a, &b), local_sum(&b));
 }
 
 #[tokio::test]
@@ -42,8 +42,8 @@ async fn owner_announces_missing_routes() {
     connect(&[&a, &b]).await;
     b.core.routes.change(&"x".into(), false);
     b.core.routes.change(&"ghost".into(), true);
-    a.until("it has heard the wrong word", || held(&a, &b).hash != live(&b).hash).await;
-    b.core.announce_again();
-    assert_eq!(b.core.routes.head().hash, live(&b).hash);
-    a.until("it has what there is", || held(&a, &b) == live(&b)).await;
+    a.until("it has heard the wrong word", || remote_sum(&a, &b).hash != local_sum(&b).hash).await;
+    b.core.repair_local_routes();
+    assert_eq!(b.core.routes.head().hash, local_sum(&b).hash);
+    a.until("it has what there is", || remote_sum(&a, &b) == local_sum(&b)).await;
 }

@@ -6,7 +6,7 @@ use brokerd_base::registry::{Epoch, will_id};
 use brokerd_base::router::{Forward, Outbound, Outcome, PeerSet};
 use mqtt::{Message, MessageId, Qos};
 
-use super::node::{Node, Plan, connect};
+use super::node::{Node, NodeOptions, connect};
 
 #[tokio::test]
 async fn only_messages_for_the_sealed_replica_wait() {
@@ -15,7 +15,7 @@ async fn only_messages_for_the_sealed_replica_wait() {
     connect(&[&a, &b, &c]).await;
     let (slot, index) = (a.slot(&b), &a.core.parts.index);
     a.until("it has the route", || index.holders("#").1.contains(slot)).await;
-    b.post.holds.store(true, Ordering::SeqCst);
+    b.mock.is_holding.store(true, Ordering::SeqCst);
     a.forward(&b, "flooded", 1..2);
     a.forward(&b, "confirmed/late", 2..3);
     a.core.retire(&a.peer(&b));
@@ -63,7 +63,7 @@ async fn will_from_a_peer_waits_for_the_sealed_replica_too() {
 #[tokio::test]
 async fn full_queue_concerns_only_its_peer() {
     let settings = |settings: &mut brokerd_config::Cluster| settings.peer_queue = 10_000;
-    let a = Node::start_as("a", Plan { settings, ..Plan::default() }).await;
+    let a = Node::start_with("a", NodeOptions { settings, ..NodeOptions::default() }).await;
     let (b, c) = (Node::start("b").await, Node::start("c").await);
     connect(&[&a, &b, &c]).await;
     a.forward(&b, "x", 1..500);

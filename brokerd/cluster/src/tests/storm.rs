@@ -8,10 +8,10 @@ use brokerd_base::router::{Forward, Ticket};
 use super::node::{Node, connect};
 
 /// A linear congruential generator. The same seed gives the same history.
-struct Dice(u64);
+struct Rng(u64);
 
-impl Dice {
-    fn roll(&mut self, sides: u64) -> u64 {
+impl Rng {
+    fn below(&mut self, sides: u64) -> u64 {
         self.0 = self.0.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
         (self.0 >> 33) % sides
     }
@@ -26,13 +26,13 @@ fn reaches(at: &Node, owner: &Node, filter: &str) -> bool {
 async fn storm(seed: u64) {
     let nodes = [Node::start("a").await, Node::start("b").await, Node::start("c").await];
     connect(&nodes.each_ref()).await;
-    let mut dice = Dice(seed);
+    let mut dice = Rng(seed);
     let mut subscribed: [BTreeSet<String>; 3] = Default::default();
     for step in 0..600 {
-        let (who, filter) = (dice.roll(3) as usize, format!("t/{}", dice.roll(40)));
-        let (node, other) = (&nodes[who], &nodes[(who + 1 + dice.roll(2) as usize) % 3]);
-        if dice.roll(30) == 0 {
-            node.cut(other);
+        let (who, filter) = (dice.below(3) as usize, format!("t/{}", dice.below(40)));
+        let (node, other) = (&nodes[who], &nodes[(who + 1 + dice.below(2) as usize) % 3]);
+        if dice.below(30) == 0 {
+            node.close_links(other);
         }
         if subscribed[who].remove(&filter) {
             node.unsubscribe(&filter, 1);
@@ -40,7 +40,7 @@ async fn storm(seed: u64) {
         }
         let version = node.subscribe(&filter, 1);
         subscribed[who].insert(filter.clone());
-        if dice.roll(4) > 0 {
+        if dice.below(4) > 0 {
             continue; // no ticket waits for this subscription
         }
         let ticket = Ticket { worker: 0, token: step };

@@ -8,19 +8,19 @@ use std::time::Duration;
 use ::rules::{NamedTemplate, Syntax};
 
 use self::queries::{redis_command, sql_query};
-use super::external_auth::{AUTHORITIES, URL, Url};
+use super::external_auth::{SYSTEM_CA, URL_HINT, Url};
 use super::reader::Reader;
 use super::{Redis, SqlServer, bridges, redis, sql};
 
-const TEMPLATE: &str = "a template of at most 16 KiB";
-const FORM: &str = "application/x-www-form-urlencoded";
-const QUEUE: usize = 20_000;
+const TEMPLATE_HINT: &str = "a template of at most 16 KiB";
+const FORM_TYPE: &str = "application/x-www-form-urlencoded";
+const DEFAULT_QUEUE: usize = 20_000;
 
 /// The placeholders that identify a client.
-const OF_CLIENT: [&str; 6] = ["username", "clientid", "peerhost", "peername", "cert_common_name", "cert_subject"];
-const OF_CONNECTION: [&str; 6] = ["peerport", "listener", "tenant", "proto_name", "mountpoint", "zone"];
-const OF_LOGIN: [&str; 1] = ["password"];
-const OF_TOPIC: [&str; 5] = ["topic", "action", "access", "qos", "retain"];
+const CLIENT_VARS: [&str; 6] = ["username", "clientid", "peerhost", "peername", "cert_common_name", "cert_subject"];
+const CONNECTION_VARS: [&str; 6] = ["peerport", "listener", "tenant", "proto_name", "mountpoint", "zone"];
+const LOGIN_VARS: [&str; 1] = ["password"];
+const TOPIC_VARS: [&str; 5] = ["topic", "action", "access", "qos", "retain"];
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum BackendKind {
@@ -148,27 +148,27 @@ pub(super) fn read(r: &mut Reader, kind: BackendKind, role: Role, queue: Option<
     let (section, main) = (kind.section(role), kind.key(role));
     r.section(section);
     let key = |name: &str| format!("{section}.{name}");
-    let of_role: &[&str] = if role == Role::Login { &OF_LOGIN } else { &OF_TOPIC };
-    let names = [&OF_CLIENT[..], of_role, &OF_CONNECTION].concat();
+    let of_role: &[&str] = if role == Role::Login { &LOGIN_VARS } else { &TOPIC_VARS };
+    let names = [&CLIENT_VARS[..], of_role, &CONNECTION_VARS].concat();
     let target = match kind {
-        BackendKind::Http => service(r, role, &[&names[..], &["secret"]].concat()),
+        BackendKind::Http => read_service(r, role, &[&names[..], &["secret"]].concat()),
         BackendKind::Postgres | BackendKind::Mysql => {
-            let server = Box::new(sql::server(r, section, if kind == BackendKind::Mysql { 3306 } else { 5432 }));
-            let query = parsed(r, main, |text| sql_query(text, kind == BackendKind::Mysql, &names));
+            let server = Box::new(sql::read_server(r, section, if kind == BackendKind::Mysql { 3306 } else { 5432 }));
+            let query = read_template(r, main, |text| sql_query(text, kind == BackendKind::Mysql, &names));
             query.map(|(query, parameters)| AuthTarget::Sql { server, query, parameters })
         }
         BackendKind::Redis => {
-            let server = Box::new(redis::server(r, section));
-            let words = parsed(r, main, |text| redis_command(text, role == Role::Login, &names));
+            let server = Box::new(redis::read_server(r, section));
+            let words = read_template(r, main, |text| redis_command(text, role == Role::Login, &names));
             words.map(|words| AuthTarget::Redis { server, words })
         }
     };
     let second = Duration::from_secs(1);
     let timeout = r.duration(&key("timeout"), 2 * second, second / 10..=60 * second);
     let connections = r.integer(&key("connections"), if kind == BackendKind::Http { 64 } else { 8 }, 1..=10_000);
-    let queue = r.integer(&key("queue"), queue.unwrap_or(QUEUE), 0..=1_000_000);
+    let queue = r.integer(&key("queue"), queue.unwrap_or(DEFAULT_QUEUE), 0..=1_000_000);
     let backend = AuthBackend { kind, role, target: target?, timeout, connections, queue };
-    if !OF_CLIENT.iter().chain(of_role).any(|name| backend.uses(name)) {
+    if !CLIENT_VARS.iter().chain(of_role).any(|name| backend.uses(name)) {
         r.refuse(main, "the request is the same for all clients: add a placeholder, such as ${username}");
     }
     if kind != BackendKind::Http && r.is_set(&key("password")) && r.is_set(&key("password_file")) {
@@ -181,49 +181,50 @@ pub(super) fn read(r: &mut Reader, kind: BackendKind, role: Role, queue: Option<
 }
 
 /// Refuses the keys of a backend that is not turned on. Call this after all of them were read.
-pub(super) fn refuse_idle_keys(r: &mut Reader, kind: BackendKind, role: Role) {
+pub(super) fn refuse_unused_keys(r: &mut Reader, kind: BackendKind, role: Role) {
     let main = kind.key(role);
     let what = if kind == BackendKind::Http { "the URL of the service" } else { "the query for a client" };
     if !r.is_set(main) {
-        for key in r.values_of(kind.section(role)).iter().filter(|key| r.is_known(key)).cloned().collect::<Vec<_>>() {
+        for key in r.direct_keys(kind.section(role)).iter().filter(|key| r.is_known(key)).cloned().collect::<Vec<_>>() {
             r.refuse(&key, format!("has no effect without {main}: set it to {what}"));
         }
     }
 }
 
-fn parsed<T>(r: &mut Reader, key: &str, parse: impl FnOnce(&str) -> Result<T, String>) -> Option<T> {
-    let text = r.text(key, TEMPLATE, |text| Some(text.to_owned()))?;
+fn read_template<T>(r: &mut Reader, key: &str, parse: impl FnOnce(&str) -> Result<T, String>) -> Option<T> {
+    let text = r.text(key, TEMPLATE_HINT, |text| Some(text.to_owned()))?;
     parse(&text).map_err(|why| r.refuse(key, why)).ok()
 }
 
-fn service(r: &mut Reader, role: Role, names: &[&str]) -> Option<AuthTarget> {
+fn read_service(r: &mut Reader, role: Role, names: &[&str]) -> Option<AuthTarget> {
     let key = |name: &str| format!("{}.{name}", BackendKind::Http.section(role));
-    let url = r.text(&key("url"), URL, Url::parse);
+    let url = r.text(&key("url"), URL_HINT, Url::parse);
     let method = |text: &str| {
         let known = [hyper::Method::GET, hyper::Method::POST, hyper::Method::PUT];
         known.into_iter().find(|method| method.as_str().eq_ignore_ascii_case(text))
     };
     let method = r.text(&key("method"), "GET, POST or PUT", method).unwrap_or(hyper::Method::POST);
     let lines = r.list(&key("headers"), bridges::HEADERS, bridges::header);
-    let is_form = lines.iter().any(|(name, value)| name == "content-type" && value.to_lowercase().starts_with(FORM));
+    let is_form =
+        lines.iter().any(|(name, value)| name == "content-type" && value.to_lowercase().starts_with(FORM_TYPE));
     let syntax = if is_form { Syntax::Form } else { Syntax::Json };
-    let template = parsed(r, &key("body"), |text| NamedTemplate::parse(text, syntax, names));
+    let template = read_template(r, &key("body"), |text| NamedTemplate::parse(text, syntax, names));
     let (headers_file, secret_file) = (r.path(&key("headers_file")), r.path(&key("secret_file")));
-    let tls_ca = r.path(&key("tls_ca")).unwrap_or_else(|| AUTHORITIES.into());
+    let tls_ca = r.path(&key("tls_ca")).unwrap_or_else(|| SYSTEM_CA.into());
     let tls_own = match (r.path(&key("tls_certificate")), r.path(&key("tls_key"))) {
         (Some(certificate), Some(key)) => Some((certificate, key)),
         (None, None) => None,
-        _ => return refused(r, &key("tls_key"), "belongs to tls_certificate: set both, or neither"),
+        _ => return refuse_key(r, &key("tls_key"), "belongs to tls_certificate: set both, or neither"),
     };
     let url = url?;
     let body = match template {
         None if r.is_set(&key("body")) => return None,
         Some(_) if method == hyper::Method::GET => {
-            return refused(r, &key("body"), "a GET request has no body: put the placeholders into the URL");
+            return refuse_key(r, &key("body"), "a GET request has no body: put the placeholders into the URL");
         }
         Some(template) => AuthBody::Template(template),
         None if method == hyper::Method::GET => AuthBody::None,
-        None if is_form => return refused(r, &key("body"), "is missing: a form needs one, as in user=${username}"),
+        None if is_form => return refuse_key(r, &key("body"), "is missing: a form needs one, as in user=${username}"),
         None if role == Role::Login => AuthBody::Fields(&["username", "clientid", "password", "peerhost", "tenant"]),
         None => AuthBody::Fields(&["username", "clientid", "peerhost", "tenant", "action", "topic", "qos", "retain"]),
     };
@@ -231,7 +232,7 @@ fn service(r: &mut Reader, role: Role, names: &[&str]) -> Option<AuthTarget> {
     let header = |(name, value): (String, String)| Ok((name, NamedTemplate::parse(&value, Syntax::Header, names)?));
     let headers = lines.into_iter().map(header).collect::<Result<_, String>>();
     let headers = headers.map_err(|why| r.refuse(&key("headers"), why)).ok()?;
-    if url.is_open() {
+    if url.is_cleartext() {
         let what = if role == Role::Login { "would send passwords" } else { "would receive permissions" };
         r.warn(&key("url"), &format!("{what} unencrypted: use https"));
     }
@@ -239,7 +240,7 @@ fn service(r: &mut Reader, role: Role, names: &[&str]) -> Option<AuthTarget> {
     Some(AuthTarget::Http(Box::new(service)))
 }
 
-fn refused<T>(r: &mut Reader, key: &str, why: &str) -> Option<T> {
+fn refuse_key<T>(r: &mut Reader, key: &str, why: &str) -> Option<T> {
     r.refuse(key, why);
     None
 }

@@ -4,7 +4,7 @@ use ::rules::{NamedTemplate, Syntax};
 
 /// The lexical context at a position in an SQL text.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Within {
+enum SqlContext {
     Code,
     /// The quote, and the offset of the first byte after it.
     Quotes(char, usize),
@@ -19,10 +19,10 @@ pub(super) fn sql_query(text: &str, is_mysql: bool, names: &[&str]) -> Result<(S
     let (mut query, mut parameters, mut rest) = (String::new(), Vec::new(), texts[0]);
     for ((_, name), after) in template.parts().zip(&texts[1..]) {
         query += rest;
-        rest = match within(&query, is_mysql) {
-            Within::Code => after,
+        rest = match context_at_end(&query, is_mysql) {
+            SqlContext::Code => after,
             // People write '${username}', as they would write a value.
-            Within::Quotes(quote, begin)
+            SqlContext::Quotes(quote, begin)
                 if begin == query.len()
                     && !query[..begin - 1].ends_with(quote)
                     && let Some(rest) = after.strip_prefix(quote).filter(|rest| !rest.starts_with(quote)) =>
@@ -43,17 +43,17 @@ pub(super) fn sql_query(text: &str, is_mysql: bool, names: &[&str]) -> Result<(S
     Ok((query + rest, parameters))
 }
 
-fn within(sql: &str, is_mysql: bool) -> Within {
-    let (mut within, mut chars) = (Within::Code, sql.char_indices());
+fn context_at_end(sql: &str, is_mysql: bool) -> SqlContext {
+    let (mut within, mut chars) = (SqlContext::Code, sql.char_indices());
     while let Some((at, c)) = chars.next() {
         within = match (within, c) {
-            (Within::Code, '\'' | '"' | '`') => Within::Quotes(c, at + 1),
-            (Within::Code, _) if sql[at..].starts_with("--") => Within::LineComment,
-            (Within::Code, _) if sql[at..].starts_with("/*") => Within::Comment,
-            (Within::Quotes(..), '\\') if is_mysql => chars.next().map_or(within, |_| within),
-            (Within::Quotes(quote, _), _) if c == quote => Within::Code,
-            (Within::LineComment, '\n') => Within::Code,
-            (Within::Comment, '/') if sql[..at].ends_with('*') => Within::Code,
+            (SqlContext::Code, '\'' | '"' | '`') => SqlContext::Quotes(c, at + 1),
+            (SqlContext::Code, _) if sql[at..].starts_with("--") => SqlContext::LineComment,
+            (SqlContext::Code, _) if sql[at..].starts_with("/*") => SqlContext::Comment,
+            (SqlContext::Quotes(..), '\\') if is_mysql => chars.next().map_or(within, |_| within),
+            (SqlContext::Quotes(quote, _), _) if c == quote => SqlContext::Code,
+            (SqlContext::LineComment, '\n') => SqlContext::Code,
+            (SqlContext::Comment, '/') if sql[..at].ends_with('*') => SqlContext::Code,
             _ => within,
         };
     }
@@ -97,7 +97,7 @@ mod tests {
     }
 
     #[test]
-    fn placeholder_inside_a_text_is_refused() {
+    fn placeholder_in_string_literal_is_refused() {
         for text in ["'a${username}'", "'${username}%'", "'a''${username}'", "'${username}''a'", "-- ${username}"] {
             assert!(sql_query(text, false, &["username"]).unwrap_err().contains("CONCAT"), "{text}");
         }

@@ -7,8 +7,8 @@ const BRIDGE: &str = "[bridges.cloud]\naddress = 'mqtt://hub'\ntopic = ['a/#']\n
 const CLUSTER: &str = "[cluster]\nsecret = 'sixteen bytes or more'\n";
 
 #[test]
-fn four_lines_make_a_bridge() {
-    let bridge = accepted(&with_file(BRIDGE)).bridges.remove(0);
+fn minimal_mqtt_bridge_gets_defaults() {
+    let bridge = load_ok(&with_file(BRIDGE)).bridges.remove(0);
     assert_eq!((bridge.address(), bridge.session()), ("mqtt://hub:1883".into(), "$bridge/cloud".into()));
     assert_eq!((&*bridge.client_id, bridge.is_v5, bridge.queue_bytes), ("pump-7.cloud", true, 256 << 20));
 }
@@ -25,7 +25,7 @@ fn mistakes_in_bridges_name_the_remedy() {
         ),
         ("[bridges.cloud]\naddress = 'mqtt://hub'\ntopic = ['a', 'b up']", "line 2: `up` is not a direction"),
     ] {
-        let told = refused(&with_file(lines));
+        let told = load_err(&with_file(lines));
         assert!(told.contains(wanted) && !told.contains("secret"), "{lines}: {told}");
     }
     for (line, wanted) in [
@@ -39,15 +39,15 @@ fn mistakes_in_bridges_name_the_remedy() {
         ("tls_ca = '/run/x'", "has no TLS, but certificates are set: write mqtts://"),
         ("[cluster]\nsecret = 'sixteen bytes or more'", "in a cluster, all nodes need the same client id"),
     ] {
-        let told = refused(&with_file(&format!("{BRIDGE}{line}")));
+        let told = load_err(&with_file(&format!("{BRIDGE}{line}")));
         assert!(told.contains(wanted) && !told.contains("hunter2"), "{line}: {told}");
     }
 }
 
 #[test]
-fn three_lines_make_a_bridge_to_a_server() {
+fn minimal_sink_bridges_are_accepted() {
     let load = |lines: &str| {
-        accepted(&with_file(&format!("{CLUSTER}[bridges.shop]\ntopic = ['a']\n{lines}"))).bridges.remove(0)
+        load_ok(&with_file(&format!("{CLUSTER}[bridges.shop]\ntopic = ['a']\n{lines}"))).bridges.remove(0)
     };
     let shop = load("address = 'https://shop/mqtt?token=hunter2'\nremote_password_file = '/run/x'");
     assert_eq!(shop.address(), "https://shop:443");
@@ -56,7 +56,7 @@ fn three_lines_make_a_bridge_to_a_server() {
 }
 
 #[test]
-fn keys_that_a_server_cannot_use_name_the_remedy() {
+fn invalid_sink_keys_name_the_remedy() {
     const SHOP: &str = "address = 'https://ann.example.com/x?token=hunter2'";
     const HISTORY: &str = "address = 'postgres://db/metrics'";
     for (lines, wanted) in [
@@ -73,7 +73,7 @@ fn keys_that_a_server_cannot_use_name_the_remedy() {
         (["address = 'http://hub'", "tls_ca = '/run/x'"], "has no TLS, but certificates are set: write https://"),
         (["address = 'https://ann:hunter2@hub'", ""], "set remote_username and remote_password_file"),
     ] {
-        let told = refused(&with_file(&format!("[bridges.x]\n{}", lines.join("\n"))));
+        let told = load_err(&with_file(&format!("[bridges.x]\n{}", lines.join("\n"))));
         assert!(told.contains(wanted) && !told.contains("hunter2"), "{lines:?}: {told}");
     }
 }
@@ -81,9 +81,9 @@ fn keys_that_a_server_cannot_use_name_the_remedy() {
 #[test]
 fn clients_can_have_queues_like_bridges() {
     let queue = "[[queue]]\nclientid = 'ingest'\n";
-    let read = accepted(&with_file(queue)).queues.remove(0);
+    let read = load_ok(&with_file(queue)).queues.remove(0);
     assert_eq!((&*read.client_id, read.queue_bytes, read.refuses), ("ingest", 256 << 20, false));
-    assert!(accepted(&with_file(&format!("{queue}when_full = 'refuse'"))).queues[0].refuses);
+    assert!(load_ok(&with_file(&format!("{queue}when_full = 'refuse'"))).queues[0].refuses);
     for (wrong, why) in [
         ("when_full = 'refuse'", "clientid is missing"),
         ("clientid = 'a'\nwhen_full = 'drop_newest'", "when_full = \"drop_newest\": expected drop_oldest or refuse"),
@@ -91,17 +91,17 @@ fn clients_can_have_queues_like_bridges() {
         ("clientid = '$bridge/cloud'", "is a bridge: set bridges.cloud.when_full instead"),
         ("clientid = 'ingest'", "clientid = \"ingest\" has a table already"),
     ] {
-        let told = refused(&with_file(&format!("{queue}[[queue]]\n{wrong}\n")));
+        let told = load_err(&with_file(&format!("{queue}[[queue]]\n{wrong}\n")));
         assert!(told.contains("entry 2: ") && told.contains(why), "{wrong}:\n{told}");
     }
     let many: String = (0..129).map(|number| format!("[[queue]]\nclientid = 'c{number}'\n")).collect();
-    assert!(refused(&with_file(&many)).contains("has 129 tables; at most 128 are allowed"));
+    assert!(load_err(&with_file(&many)).contains("has 129 tables; at most 128 are allowed"));
 }
 
 #[test]
 fn postgres_is_written_the_same_way_in_all_sections() {
     let server = "address = 'postgres://db:6000/m?sslmode=require'\nuser = 'ann'\n";
-    let config = accepted(&with_file(&format!(
+    let config = load_ok(&with_file(&format!(
         "[persistence.postgres]\n{server}[auth.postgres]\n{server}query = 'SELECT ${{username}}'\n\
          [bridges.b]\n{server}password_file = '/run/x'\nstatement = 'SELECT $1'"
     )));
@@ -112,7 +112,7 @@ fn postgres_is_written_the_same_way_in_all_sections() {
     let login = &config.auth.postgres.as_ref().unwrap().backend.target;
     assert!(matches!(login, crate::AuthTarget::Sql { server, .. } if **server == *store));
 
-    let socket = accepted(&with_set(&["persistence.postgres.address=postgres://:5433/m?host=/run/postgresql"]));
+    let socket = load_ok(&with_set(&["persistence.postgres.address=postgres://:5433/m?host=/run/postgresql"]));
     assert_eq!(socket.persistence.postgres.address, "/run/postgresql/.s.PGSQL.5433");
     for (lines, wanted) in [
         (format!("[persistence.postgres]\n{server}database = 'n'"), "database = \"n\""),
@@ -123,7 +123,7 @@ fn postgres_is_written_the_same_way_in_all_sections() {
             "means the same as bridges.b.user",
         ),
     ] {
-        let told = refused(&with_file(&lines));
+        let told = load_err(&with_file(&lines));
         assert!(told.contains(wanted) && told.lines().count() == 1, "{lines}: {told}");
     }
 }
@@ -133,7 +133,7 @@ fn invalid_address_causes_no_further_errors() {
     let rule = "[rules.r]\nsql = 'SELECT * FROM \"a\"'\nactions = ['postgres:b']\n";
     for address in ["postgres://ann:hunter2@db/m", "db:5432"] {
         let bridge = format!("[bridges.b]\naddress = '{address}'\nstatement = 'SELECT $1'\nbody = '{{}}'");
-        let told = refused(&with_file(&format!("{CLUSTER}{rule}{bridge}")));
+        let told = load_err(&with_file(&format!("{CLUSTER}{rule}{bridge}")));
         assert!(told.starts_with("bridges.b.address") && told.lines().count() == 1, "{told}");
     }
 }

@@ -34,11 +34,11 @@ fn is_key(text: &str) -> bool {
 
 #[test]
 fn the_reference_file_equals_the_defaults() {
-    assert_eq!(accepted(&with_file(FILE)), accepted(&machine()));
+    assert_eq!(load_ok(&with_file(FILE)), load_ok(&base_sources()));
 }
 
 #[test]
-fn the_reference_file_names_every_key_and_what_it_allows() {
+fn reference_file_documents_every_key() {
     let listeners = ["tcp", "tls", "ws", "wss", "unix"].map(|kind| format!("listeners.{kind}.default.backlog=1"));
     let one_of_each: Vec<_> =
         listeners.iter().map(String::as_str).chain(["bridges.cloud.protocol=5.0", "rules.hot.enable=true"]).collect();
@@ -69,21 +69,21 @@ fn the_reference_file_names_every_key_and_what_it_allows() {
 }
 
 /// The keys and sections that the head of the file lists as needing a restart, and the exceptions among them.
-fn listed(label: &str) -> Vec<&'static str> {
+fn listed_keys(label: &str) -> Vec<&'static str> {
     let lines = FILE.lines().skip_while(|line| !line.starts_with(label)).skip(1);
     let words = lines.take_while(|line| line.starts_with("#   ")).flat_map(|line| line[1..].split_whitespace());
     words.map(|word| word.trim_matches(['[', ']'])).collect()
 }
 
 #[test]
-fn every_key_is_live_or_needs_a_restart_as_the_reference_file_says() {
+fn reference_file_lists_restart_keys() {
     let listeners = ["tcp", "tls", "ws", "wss", "unix"].map(|kind| format!("listeners.{kind}.default.backlog=1"));
     let one_of_each: Vec<_> =
         listeners.iter().map(String::as_str).chain(["bridges.cloud.protocol=5.0", "rules.hot.enable=true"]).collect();
     let (_, reader) = resolve(&with_set(&one_of_each));
-    let restart = listed("# These keys and sections need a restart");
+    let restart = listed_keys("# These keys and sections need a restart");
     for (key, _) in reader.known().iter().filter(|(_, allowed)| !allowed.is_empty()) {
-        let found = effect::of(key).unwrap_or_else(|| panic!("config/effect.rs does not classify {key}"));
+        let found = effect::for_key(key).unwrap_or_else(|| panic!("config/effect.rs does not classify {key}"));
         let is_listed = restart.iter().any(|name| key == name || key.starts_with(&format!("{name}.")));
         let is_exception = effect::SECRETS.contains(&key.as_str());
         assert_eq!(found == Effect::Restart, is_listed && !is_exception, "{key} in the head of config/brokerd.toml");

@@ -1,12 +1,12 @@
 use super::*;
 
 #[test]
-fn all_problems_are_told_at_once_in_the_order_of_the_sources() {
+fn all_problems_are_reported_in_source_order() {
     let mut sources = with_file("[mqtt]\nmax_inflight = 0\n\n[clustr]\nname = 'x'\n");
     sources.environment.push(("BROKERD_NODE__WORKERS".into(), "many".into()));
     sources.set = vec!["mqtt.connect_timeout=10".into(), "nonsense".into()];
     assert_eq!(
-        refused(&sources),
+        load_err(&sources),
         "mqtt.max_inflight = 0 (b.toml:2): expected an integer from 1 to 65535\n\
          clustr.name (b.toml:5): unknown key: did you mean cluster.name?\n\
          node.workers = \"many\" (BROKERD_NODE__WORKERS): expected an integer from 0 to 1024\n\
@@ -16,9 +16,9 @@ fn all_problems_are_told_at_once_in_the_order_of_the_sources() {
 }
 
 #[test]
-fn unknown_keys_get_a_hint_in_the_spelling_of_their_source() {
+fn unknown_keys_get_suggestions() {
     let hint = |sources: &Sources, wanted: &str| {
-        let told = refused(sources);
+        let told = load_err(sources);
         assert!(told.contains(wanted), "{told}\ndoes not say: {wanted}");
     };
     hint(&with_set(&["cluster.sedes=a:1"]), "did you mean cluster.seeds?");
@@ -29,7 +29,7 @@ fn unknown_keys_get_a_hint_in_the_spelling_of_their_source() {
     hint(&with_file("[listeners.quic.default]\nbind = 1"), "the kinds of listeners are tcp, tls, ws, wss and unix");
     hint(&with_file("[cluster.discovery]\ntype = 'static'"), "as in cluster.discovery = \"dns\"");
     hint(&with_file("[empty]"), "empty (b.toml:1): unknown key");
-    assert_eq!(refused(&with_set(&["zzz=1"])), "zzz (--set): unknown key");
+    assert_eq!(load_err(&with_set(&["zzz=1"])), "zzz (--set): unknown key");
 }
 
 #[test]
@@ -57,20 +57,20 @@ fn wrong_types_and_ranges_name_what_is_allowed() {
         ("log.filter= A\u{ba8}=", "a filter as in info"),
         ("cluster.name=", "1 to 64 characters"),
     ] {
-        let told = refused(&with_set(&[assignment]));
+        let told = load_err(&with_set(&[assignment]));
         assert!(told.contains(allowed), "{assignment}: {told}");
     }
-    let quoted = refused(&with_file("[mqtt]\nmax_inflight = '5'"));
+    let quoted = load_err(&with_file("[mqtt]\nmax_inflight = '5'"));
     assert_eq!(quoted, "mqtt.max_inflight = \"5\" (b.toml:2): remove the quotes; expected an integer from 1 to 65535");
-    let not_a_section = refused(&with_file("cluster = 5"));
+    let not_a_section = load_err(&with_file("cluster = 5"));
     assert_eq!(not_a_section, "cluster = 5 (b.toml:1): is a section: set its keys, as in [cluster]");
-    let no_bind = refused(&with_file("[listeners.tcp.lan]"));
+    let no_bind = load_err(&with_file("[listeners.tcp.lan]"));
     assert!(no_bind.starts_with("listeners.tcp.lan.bind (default): is missing: expected an IP address"), "{no_bind}");
 }
 
 /// CVE-2026-42209: an unexpected 0 caused a division by zero.
 #[test]
-fn a_zero_is_refused_where_it_is_not_said_to_be_allowed() {
+fn zero_is_refused_unless_documented() {
     let one_of_each = ["tcp", "tls", "ws", "wss", "unix"].map(|kind| format!("listeners.{kind}.default.backlog=1"));
     let (_, reader) = super::super::resolve(&with_set(&one_of_each.each_ref().map(String::as_str)));
     let mut numbers = 0;
@@ -94,43 +94,43 @@ fn a_zero_is_refused_where_it_is_not_said_to_be_allowed() {
 #[test]
 fn node_names_that_would_leave_the_data_directory_are_refused() {
     for name in ["..", ".", "", "a/b", "é", "a b", &"x".repeat(65)] {
-        let sources = Sources { node_name: Some(name.into()), ..machine() };
-        assert!(refused(&sources).contains("(--node-name): expected 1 to 64 characters"), "{name}");
+        let sources = Sources { node_name: Some(name.into()), ..base_sources() };
+        assert!(load_err(&sources).contains("(--node-name): expected 1 to 64 characters"), "{name}");
     }
-    let nameless = Sources { machine: Machine { host_name: "(none)".into(), root: true }, ..machine() };
-    assert!(refused(&nameless).contains("the host name \"(none)\" is not a valid node name; set node.name"));
-    let homeless = Sources { environment: vec![], ..machine() };
-    assert!(refused(&homeless).contains("set node.data_dir"));
+    let nameless = Sources { machine: Machine { host_name: "(none)".into(), root: true }, ..base_sources() };
+    assert!(load_err(&nameless).contains("the host name \"(none)\" is not a valid node name; set node.name"));
+    let homeless = Sources { environment: vec![], ..base_sources() };
+    assert!(load_err(&homeless).contains("set node.data_dir"));
 }
 
 #[test]
-fn a_listener_that_strangers_reach_must_allow_it_by_name() {
-    let told = refused(&with_set(&["listeners.tcp.lan.bind=0.0.0.0:1883"]));
+fn public_listener_needs_allow_anonymous() {
+    let told = load_err(&with_set(&["listeners.tcp.lan.bind=0.0.0.0:1883"]));
     assert!(told.contains("listeners.tcp.lan.bind = \"0.0.0.0:1883\" (--set)"), "{told}");
     assert!(told.contains("set listeners.tcp.lan.allow_anonymous = true"), "{told}");
 }
 
 #[test]
 fn duplicate_listener_addresses_are_refused() {
-    let told = refused(&with_set(&["listeners.tcp.a.bind=127.0.0.1:5", "listeners.tcp.b.bind=127.0.0.1:5"]));
+    let told = load_err(&with_set(&["listeners.tcp.a.bind=127.0.0.1:5", "listeners.tcp.b.bind=127.0.0.1:5"]));
     assert!(told.contains("127.0.0.1:5 is also the address of listeners.tcp.a.bind"), "{told}");
-    accepted(&with_set(&["listeners.tcp.a.bind=127.0.0.1:0", "listeners.tcp.b.bind=127.0.0.1:0"]));
-    let told = refused(&with_set(&["health.listen=127.0.0.1:1883"]));
+    load_ok(&with_set(&["listeners.tcp.a.bind=127.0.0.1:0", "listeners.tcp.b.bind=127.0.0.1:0"]));
+    let told = load_err(&with_set(&["health.listen=127.0.0.1:1883"]));
     assert!(told.starts_with("health.listen = "), "{told}");
-    let told = refused(&with_set(&["admin.listen=127.0.0.1:1883"]));
+    let told = load_err(&with_set(&["admin.listen=127.0.0.1:1883"]));
     assert!(told.starts_with("admin.listen = "), "the key that was set is named, not the default: {told}");
 }
 
 #[test]
 fn expiries_that_contradict_each_other_are_refused() {
-    let told = refused(&with_set(&["mqtt.max_session_expiry=60", "mqtt.session_expiry=61"]));
+    let told = load_err(&with_set(&["mqtt.max_session_expiry=60", "mqtt.session_expiry=61"]));
     assert!(told.contains("is longer than mqtt.max_session_expiry = 60"), "{told}");
 }
 
 #[test]
-fn slips_of_syntax_give_the_line_and_hide_its_text() {
+fn syntax_errors_show_line_but_not_value() {
     let told =
-        refused(&with_file("[cluster]\nsecret = hunter2hunter2hunter2\n[mqtt]\nmax_inflight = 0\nmax_inflight = 1"));
+        load_err(&with_file("[cluster]\nsecret = hunter2hunter2hunter2\n[mqtt]\nmax_inflight = 0\nmax_inflight = 1"));
     assert!(told.contains("b.toml:2"), "{told}");
     assert!(told.contains("max_inflight (b.toml:5): duplicate key"), "{told}");
     assert!(!told.contains("hunter2"), "{told}");
@@ -140,19 +140,19 @@ fn slips_of_syntax_give_the_line_and_hide_its_text() {
 #[test]
 fn invalid_toml_reports_lines_only() {
     assert_eq!(
-        refused(&with_file("[node\nname = 'b1'\n\n[listeners.tcp.lan]\nbind = 0.0.0.0:1883\n")),
+        load_err(&with_file("[node\nname = 'b1'\n\n[listeners.tcp.lan]\nbind = 0.0.0.0:1883\n")),
         "syntax (b.toml:1): unclosed table, expected `]`\nbind (b.toml:5): put text in quotes, as in bind = \"...\""
     );
 }
 
 #[test]
 fn foreign_file_or_duplicate_section_is_named() {
-    let told = refused(&with_file("listener 1883\nallow_anonymous true\npassword_file hunter2\n"));
+    let told = load_err(&with_file("listener 1883\nallow_anonymous true\npassword_file hunter2\n"));
     assert!(told.starts_with("syntax (b.toml:1): the file is in mosquitto's format, but brokerd reads TOML"), "{told}");
     assert!(told.lines().count() == 1 && !told.contains("hunter2"), "{told}");
     let twice = "[node]\nname = 'a'\n[mqtt]\nmax_inflight = 5\n[node]\ndata_dir = '/x'\n";
     assert_eq!(
-        refused(&with_file(twice)),
+        load_err(&with_file(twice)),
         "node (b.toml:5): this section is defined twice: merge its keys into one section"
     );
 }
@@ -170,35 +170,35 @@ fn an_address_at_the_wrong_key_does_not_show_its_password() {
         "cluster.secret hunter2",
         "cluster.secret:hunter2",
     ] {
-        let told = refused(&with_set(&[set]));
+        let told = load_err(&with_set(&[set]));
         assert!(!told.contains("hunter2") && told.starts_with(&set[..13]), "{set}: {told}");
     }
 }
 
 #[test]
-fn paths_are_taken_at_their_letter_or_refused() {
+fn unexpanded_paths_are_refused() {
     for path in ["~/brokerd", "$HOME/brokerd", "/srv/${NAME}", "/srv/b\u{a0}1", "'/srv/b1'"] {
-        let told = refused(&with_file(&format!("[node]\ndata_dir = \"{path}\"")));
+        let told = load_err(&with_file(&format!("[node]\ndata_dir = \"{path}\"")));
         assert!(told.starts_with("node.data_dir = ") && told.ends_with("; expected a path"), "{told}");
     }
 }
 
 #[test]
-fn an_address_of_a_port_alone_is_told_what_every_address_is() {
+fn bind_without_ip_gets_a_hint() {
     for file in ["bind = 1883", "bind = ':1883'", "bind = '*:1883'", "bind = 'b1.example.org:1883'"] {
-        let told = refused(&with_file(&format!("[listeners.tcp.default]\n{file}")));
+        let told = load_err(&with_file(&format!("[listeners.tcp.default]\n{file}")));
         assert!(
             told.contains(": use 0.0.0.0:1883 for all addresses, 127.0.0.1:1883 for this machine only; expected"),
             "{told}"
         );
     }
-    let told = refused(&with_file("[listeners.tcp.default]\nbind = '::1:1883'"));
+    let told = load_err(&with_file("[listeners.tcp.default]\nbind = '::1:1883'"));
     assert!(told.contains("put the IPv6 address in brackets: [::1]:1883;"), "{told}");
 }
 
 #[test]
-fn a_listener_without_a_name_is_told_where_it_goes() {
-    let told = refused(&with_file("[listeners.tcp]\nbind = '127.0.0.1:1883'\nbacklog = 5"));
+fn unnamed_listener_gets_a_hint() {
+    let told = load_err(&with_file("[listeners.tcp]\nbind = '127.0.0.1:1883'\nbacklog = 5"));
     let why = "a listener needs a name: write [listeners.tcp.default], or listeners.tcp.default.bind";
     assert_eq!(told, format!("listeners.tcp.backlog (b.toml:3): {why}"));
 }
@@ -206,14 +206,14 @@ fn a_listener_without_a_name_is_told_where_it_goes() {
 #[test]
 fn too_many_listeners_are_one_problem() {
     let listener = |n| format!("[listeners.tcp.l{n}]\nbind = '127.0.0.1:{}'\n", 2000 + n);
-    accepted(&with_file(&(0..64).map(listener).collect::<String>()));
-    let told = refused(&with_file(&(0..65).map(listener).collect::<String>()));
+    load_ok(&with_file(&(0..64).map(listener).collect::<String>()));
+    let told = load_err(&with_file(&(0..65).map(listener).collect::<String>()));
     assert!(told.contains("is one of 65 listeners; at most 64 are allowed") && told.lines().count() == 1, "{told}");
 }
 
 #[test]
 fn values_are_shown_short_and_without_control_characters() {
-    let told = refused(&with_set(&[&format!("log.filter=\u{1b}[31m=={}", "x".repeat(500))]));
+    let told = load_err(&with_set(&[&format!("log.filter=\u{1b}[31m=={}", "x".repeat(500))]));
     assert!(told.contains("\\u{1b}[31m") && told.contains("xxx... (--set)"), "{told}");
     assert!(told.len() < 300, "{told}");
 }
@@ -222,7 +222,7 @@ fn values_are_shown_short_and_without_control_characters() {
 #[test]
 fn the_name_of_a_variable_is_shown_without_control_characters() {
     let environment = vec![("BROKERD_MQTT__\u{1b}[31mX\n".into(), "1".into())];
-    let told = refused(&Sources { environment, ..Sources::default() });
+    let told = load_err(&Sources { environment, ..Sources::default() });
     assert!(!told.contains('\u{1b}') && told.contains("BROKERD_MQTT__\\u{1b}[31mX\\n"), "{told:?}");
 }
 
@@ -230,12 +230,12 @@ fn the_name_of_a_variable_is_shown_without_control_characters() {
 #[test]
 fn a_hint_is_shown_without_control_characters() {
     let set = ["listeners.tcp.d\u{8}x.bind=127.0.0.1:0", "listeners.tcp.d\u{8}x.bint=127.0.0.1:0"];
-    let told = refused(&Sources { set: set.map(ToString::to_string).to_vec(), ..Sources::default() });
+    let told = load_err(&Sources { set: set.map(ToString::to_string).to_vec(), ..Sources::default() });
     assert!(!told.contains('\u{8}') && told.contains("did you mean listeners.tcp.d\\u{8}x.bind?"), "{told:?}");
 }
 
 #[test]
-fn a_missing_or_foreign_file_is_named() {
+fn unreadable_config_file_is_reported() {
     let told = FileText::read("/nonexistent/b.toml".as_ref()).unwrap_err().to_string();
     assert!(told.starts_with("--config = /nonexistent/b.toml: cannot be opened"), "{told}");
     let dir = tempfile::tempdir().unwrap();
@@ -249,23 +249,23 @@ fn a_missing_or_foreign_file_is_named() {
 #[test]
 fn public_listener_needs_authentication() {
     let open = "listeners.tcp.default.bind=0.0.0.0:1883";
-    let told = refused(&with_set(&[open]));
+    let told = load_err(&with_set(&[open]));
     assert!(told.contains("set auth.password_file") && told.contains("allow_anonymous = true"), "{told}");
-    accepted(&with_set(&[open, "listeners.tcp.default.allow_anonymous=true"]));
-    let config = accepted(&with_set(&[open, "auth.password_file=/etc/brokerd/passwords"]));
+    load_ok(&with_set(&[open, "listeners.tcp.default.allow_anonymous=true"]));
+    let config = load_ok(&with_set(&[open, "auth.password_file=/etc/brokerd/passwords"]));
     assert!(config.listeners.iter().all(|(_, listener)| !listener.allow_anonymous));
-    refused(&with_set(&[open, "auth.acl_file=/etc/brokerd/acl.conf"]));
+    load_err(&with_set(&[open, "auth.acl_file=/etc/brokerd/acl.conf"]));
 }
 
 #[test]
 fn a_wrong_deny_action_is_refused_with_what_is_allowed() {
-    assert!(refused(&with_set(&["mqtt.deny_action=shrug"])).contains("expected ignore or disconnect"));
+    assert!(load_err(&with_set(&["mqtt.deny_action=shrug"])).contains("expected ignore or disconnect"));
 }
 
 #[test]
-fn a_list_of_tables_says_which_entry_is_wrong_and_why() {
+fn table_errors_name_entry_and_reason() {
     let rule = "[[rewrite]]\naction = 'all'\nsource = 'a/#'\ndestination = 'b'\n";
-    let config = accepted(&with_file(&format!("{rule}{rule}regex = '^a/(.*)$'\n")));
+    let config = load_ok(&with_file(&format!("{rule}{rule}regex = '^a/(.*)$'\n")));
     assert_eq!((config.rewrite.len(), &*config.rewrite[0].regex, &*config.rewrite[1].regex), (2, "^.*$", "^a/(.*)$"));
     for (wrong, why) in [
         ("action = 'no'\nsource = 'a'\ndestination = 'b'", "action = \"no\": expected publish, subscribe or all"),
@@ -282,24 +282,24 @@ fn a_list_of_tables_says_which_entry_is_wrong_and_why() {
         ("action = 'all'\nsource = 'a'\ndestination = '$SYS/a'", "`$$` stands for `$`"),
         ("action = 'all'\nsource = 'a/%u'\ndestination = 'b'", "%u is not supported here"),
     ] {
-        let lines = refused(&with_file(&format!("{rule}[[rewrite]]\n{wrong}\n")));
+        let lines = load_err(&with_file(&format!("{rule}[[rewrite]]\n{wrong}\n")));
         assert!(lines.contains("entry 2: ") && lines.contains(why), "{wrong}:\n{lines}");
     }
-    assert!(refused(&with_file("rewrite = ['a']")).contains("expected a list of"));
+    assert!(load_err(&with_file("rewrite = ['a']")).contains("expected a list of"));
     let groups = "regex = '(?P<site>.)/(.)'\ndestination = '$$a/${site}/$1b/${2}/%c'\naction = 'all'\nsource = 'a'\n";
-    accepted(&with_file(&format!("[[rewrite]]\n{groups}")));
-    let foreign = refused(&with_file("[[auto_subscribe]]\ntopic = 'inbox/${clientid}'"));
+    load_ok(&with_file(&format!("[[rewrite]]\n{groups}")));
+    let foreign = load_err(&with_file("[[auto_subscribe]]\ntopic = 'inbox/${clientid}'"));
     assert!(
         foreign.contains("entry 1: topic = \"inbox/${clientid}\": client id and user name are %c and %u"),
         "{foreign}"
     );
-    accepted(&with_file("[[auto_subscribe]]\ntopic = 'inbox/%c'"));
+    load_ok(&with_file("[[auto_subscribe]]\ntopic = 'inbox/%c'"));
 }
 
 #[test]
-fn a_queue_priority_wants_a_filter_and_a_number_from_1_to_255() {
+fn invalid_queue_priority_is_refused() {
     let rule = "[[queue_priority]]\ntopic = 'alarm/#'\npriority = 255\n";
-    assert_eq!(accepted(&with_file(rule)).queue_priority[0].priority, 255);
+    assert_eq!(load_ok(&with_file(rule)).queue_priority[0].priority, 255);
     for (wrong, why) in [
         ("topic = 'a#'\npriority = 1", "topic = \"a#\" is not a topic filter"),
         ("topic = 'a'", "priority is missing"),
@@ -307,14 +307,14 @@ fn a_queue_priority_wants_a_filter_and_a_number_from_1_to_255() {
         ("topic = 'a'\npriority = 256", "priority = 256: expected an integer from 1 to 255"),
         ("topic = 'a'\npriority = 1\nweight = 2", "weight is unknown; known are topic, priority"),
     ] {
-        let lines = refused(&with_file(&format!("{rule}[[queue_priority]]\n{wrong}\n")));
+        let lines = load_err(&with_file(&format!("{rule}[[queue_priority]]\n{wrong}\n")));
         assert!(lines.contains("entry 2: ") && lines.contains(why), "{wrong}:\n{lines}");
     }
-    assert!(refused(&with_set(&["persistence.default_priority=middle"])).contains("expected lowest or highest"));
+    assert!(load_err(&with_set(&["persistence.default_priority=middle"])).contains("expected lowest or highest"));
 }
 
 #[test]
-fn each_way_of_discovery_says_what_it_needs() {
+fn invalid_discovery_settings_are_refused() {
     let secret = "cluster.secret=sixteen bytes or more";
     for (sets, why) in [
         (&["cluster.discovery=mdns"][..], "expected static, dns, etcd or kubernetes"),
@@ -355,31 +355,31 @@ fn each_way_of_discovery_says_what_it_needs() {
             "would send the token unencrypted",
         ),
     ] {
-        let told = refused(&with_set(&[sets, &[secret]].concat()));
+        let told = load_err(&with_set(&[sets, &[secret]].concat()));
         assert!(told.contains(why), "{sets:?}: {told}");
         assert_eq!(told.lines().count(), 1, "{sets:?}: {told}");
     }
-    let told = refused(&with_set(&["cluster.discovery=dns", "cluster.dns.name=a"]));
+    let told = load_err(&with_set(&["cluster.discovery=dns", "cluster.dns.name=a"]));
     assert!(told.contains("clustering needs a secret"), "{told}");
-    let config = accepted(&with_set(&["cluster.discovery=dns", "cluster.dns.name=_g._udp.a", secret]));
+    let config = load_ok(&with_set(&["cluster.discovery=dns", "cluster.dns.name=_g._udp.a", secret]));
     let Discovery::Dns(dns) = config.cluster.discovery else { panic!("{:?}", config.cluster.discovery) };
     assert_eq!((dns.record, dns.port), (DnsRecord::Srv, 7946));
 }
 
 #[test]
-fn who_cannot_be_asked_is_refused_with_what_to_write() {
-    let told = refused(&with_set(&["auth.sources=identities"]));
+fn unconfigured_auth_source_is_refused() {
+    let told = load_err(&with_set(&["auth.sources=identities"]));
     assert!(told.contains("\"identities\" is not configured: set auth.identities = true"), "{told}");
-    let told = refused(&with_set(&["auth.identities=true", "listeners.tcp.default.sources=file"]));
+    let told = load_err(&with_set(&["auth.identities=true", "listeners.tcp.default.sources=file"]));
     assert!(told.contains("listeners.tcp.default.sources") && told.contains("set auth.password_file"), "{told}");
-    let told = refused(&with_set(&["auth.identities=true", "auth.sources=identities,identities"]));
+    let told = load_err(&with_set(&["auth.identities=true", "auth.sources=identities,identities"]));
     assert!(told.contains("\"identities\" is listed twice"), "{told}");
-    assert!(refused(&with_set(&["auth.sources=ldap"])).contains("a list of file"));
+    assert!(load_err(&with_set(&["auth.sources=ldap"])).contains("a list of file"));
 }
 
 #[test]
-fn sizes_that_contradict_each_other_are_warned_of() {
-    let told = |set: &[&str]| accepted(&with_set(set)).warnings.iter().map(ToString::to_string).collect::<Vec<_>>();
+fn conflicting_size_limits_cause_warnings() {
+    let told = |set: &[&str]| load_ok(&with_set(set)).warnings.iter().map(ToString::to_string).collect::<Vec<_>>();
     assert!(told(&[]).is_empty());
     let firmware = told(&["mqtt.max_packet_size=64MiB"]);
     assert_eq!(firmware.len(), 1, "{firmware:?}");
@@ -392,12 +392,12 @@ fn sizes_that_contradict_each_other_are_warned_of() {
 }
 
 #[test]
-fn bridges_that_share_a_remote_session_are_warned_of() {
+fn shared_remote_client_id_causes_warning() {
     let warnings = |second: &str| {
         let id = format!("bridges.b.remote_clientid={second}");
         let a = ["bridges.a.address=mqtt://127.0.0.1", "bridges.a.topic=['a/#']", "bridges.a.remote_clientid=one"];
         let b = ["bridges.b.address=mqtt://127.0.0.1", "bridges.b.topic=['b/#']", &id];
-        accepted(&with_set(&[a, b].concat())).warnings.iter().map(ToString::to_string).collect::<String>()
+        load_ok(&with_set(&[a, b].concat())).warnings.iter().map(ToString::to_string).collect::<String>()
     };
     assert!(warnings("one").contains("is also that of bridges.a"), "{}", warnings("one"));
     assert_eq!(warnings("two"), "");

@@ -7,11 +7,11 @@ const SECRET: &str = "cluster.secret = '0123456789abcdef-one'";
 
 fn running(text: &str) -> Running {
     let sources = with_file(text);
-    Running::new(&sources, accepted(&sources))
+    Running::new(&sources, load_ok(&sources))
 }
 
 fn plan(from: &Running, text: &str) -> Plan {
-    from.plan(&with_file(text)).unwrap_or_else(|problems| panic!("{}", lines(&problems)))
+    from.plan(&with_file(text)).unwrap_or_else(|problems| panic!("{}", format_problems(&problems)))
 }
 
 fn changes(plan: &Plan) -> Vec<String> {
@@ -32,7 +32,7 @@ fn restart_key_keeps_its_value_until_the_file_is_changed_back() {
 }
 
 #[test]
-fn another_notation_needs_no_restart() {
+fn equivalent_value_needs_no_restart() {
     assert_eq!(changes(&plan(&running("sys.interval = '120s'"), "sys.interval = '2m'\nnode.workers = 0")), [""; 0]);
 }
 
@@ -40,7 +40,7 @@ fn another_notation_needs_no_restart() {
 fn live_key_that_depends_on_a_restart_is_refused() {
     // Without the user database, this listener would let everybody in.
     let file = with_file("auth.identities = true\nlisteners.tcp.default.bind = '0.0.0.0:1883'");
-    let problems = lines(&running("").plan(&file).unwrap_err());
+    let problems = format_problems(&running("").plan(&file).unwrap_err());
     assert!(problems.contains("lets everyone") && problems.contains("only after a restart"), "{problems}");
 }
 
@@ -65,14 +65,14 @@ fn clustering_is_turned_on_and_off_by_a_restart() {
 }
 
 #[test]
-fn implicit_listener_is_named_when_it_goes() {
+fn implicit_listener_removal_is_reported() {
     let wanted =
         ["listeners.tcp.default.bind \"127.0.0.1:1883\" - Live", "listeners.ws.default.bind - \"127.0.0.1:8083\" Live"];
     assert_eq!(changes(&plan(&running(""), "[listeners.ws.default]")), wanted);
 }
 
 #[test]
-fn new_password_in_the_file_of_the_store_needs_no_restart() {
+fn new_store_password_needs_no_restart() {
     use std::os::unix::fs::PermissionsExt;
     let directory = tempfile::tempdir().unwrap();
     let path = directory.path().join("password");

@@ -13,7 +13,7 @@ use mqtt::{Message, Receipt};
 use rules::{Format, SinkKind};
 use tokio::time::timeout;
 
-use super::{Connection, Done, Driver, Local, Target};
+use super::{Completion, Connection, Driver, LocalLink, Target};
 use crate::queue::{Limits, Queue};
 use crate::remote::Remote;
 use crate::target::{Record, Sink};
@@ -21,13 +21,13 @@ use crate::target::{Record, Sink};
 /// Covers everything up to CONNACK. A shorter `timeout` of the bridge takes precedence.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(15);
 /// Messages sent one per request are acknowledged only with their whole batch, so a batch has few per parallel request.
-const MESSAGES_OF_LANE: usize = 16;
+const MESSAGES_PER_LANE: usize = 16;
 
 /// A batch is at most half of the window, so that the next batch arrives while this one is in flight.
-pub(super) fn terms_of_sink(bridge: &Bridge) -> Terms {
+pub(super) fn sink_terms(bridge: &Bridge) -> Terms {
     let is_single = bridge.sink.kind == SinkKind::Http && bridge.sink.shape.format == Format::Single;
     let window =
-        (usize::from(bridge::WINDOW) / 2).min(if is_single { bridge.requests * MESSAGES_OF_LANE } else { usize::MAX });
+        (usize::from(bridge::WINDOW) / 2).min(if is_single { bridge.requests * MESSAGES_PER_LANE } else { usize::MAX });
     Terms { has_session: true, window, is_v5: false, has_subscription_ids: false }
 }
 
@@ -35,11 +35,11 @@ impl Driver<'_> {
     pub(super) async fn perform(&mut self, action: Action) {
         let (shared, bridge) = (&self.runner.shared, &self.runner.bridge);
         let remote = if let Target::Ready(Connection::Broker(remote)) = &mut self.target { Some(remote) } else { None };
-        let queue = if let Local::Open(queue) = &mut self.queue { Some(queue) } else { None };
+        let queue = if let LocalLink::Open(queue) = &mut self.queue { Some(queue) } else { None };
         match (action, remote, queue) {
             (Action::Connect { .. }, ..) if bridge.target == config::Target::Rules => {
                 let sink = Connection::Sink(Box::new(Sink::Rules(shared.workers.clone())));
-                self.target = Target::Busy(Box::pin(std::future::ready(Done::Connected(sink))));
+                self.target = Target::Busy(Box::pin(std::future::ready(Completion::Connected(sink))));
             }
             (Action::Connect { address, greets }, ..) => {
                 let connecting = connect(bridge.clone(), address, greets, *shared.limits.lock(), self.is_plain);
@@ -53,7 +53,7 @@ impl Driver<'_> {
                     }
                 }
             }
-            (Action::Send(batch), None, _) => self.put(batch),
+            (Action::Send(batch), None, _) => self.send_batch(batch),
             (Action::Subscribe { filter, qos, retained, identifier }, Some(remote), _) => {
                 remote.subscribe(&SubscribeOut { filter: &filter, qos, retained, identifier });
             }
@@ -68,7 +68,7 @@ impl Driver<'_> {
             }
             (Action::Acknowledge(id), _, Some(queue)) => queue.link.acknowledge(AckKind::PubAck, id),
             (Action::ResendRetained { of_all }, _, Some(queue)) => queue.resend_retained(of_all),
-            (Action::Note(note), _, Some(queue)) => queue.note(&note),
+            (Action::Note(note), _, Some(queue)) => queue.store_note(&note),
             (Action::Publish(packet), _, Some(queue)) => queue.link.output.extend(packet),
             (Action::Release(id), _, Some(queue)) => queue.link.acknowledge(AckKind::PubRel, id),
             (Action::ReleaseAll, _, Some(queue)) => {
@@ -88,11 +88,11 @@ impl Driver<'_> {
                 let (workers, session) = (shared.workers.clone(), bridge.session() + DEAD_LETTERS);
                 let (ids, messages) = letters.into_iter().unzip();
                 self.jobs.spawn(brokerd_base::boxed(async move {
-                    Done::Stored(ids, workers.enqueue(&session, messages).await)
+                    Completion::Stored(ids, workers.enqueue(&session, messages).await)
                 }));
             }
             (Action::AcknowledgeLetter(id), ..) => {
-                if let Local::Open(link) = &mut self.dead_letters {
+                if let LocalLink::Open(link) = &mut self.dead_letters {
                     link.acknowledge(AckKind::PubAck, id);
                 }
             }
@@ -105,19 +105,19 @@ impl Driver<'_> {
 
     fn open_queue(&mut self, window: u16) {
         let (shared, bridge, closing) = (self.runner.shared.clone(), self.runner.bridge.clone(), self.closing.take());
-        self.queue = Local::Opening(Box::pin(async move {
+        self.queue = LocalLink::Opening(Box::pin(async move {
             if let Some(closing) = closing {
                 let _ = closing.await; // it has its own timeout
             }
             // A CONNECT would fetch the session back from another node.
             if !shared.is_here(&bridge).await {
-                return Done::Queue(Err(Failure::later("another node has the session")));
+                return Completion::Queue(Err(Failure::later("another node has the session")));
             }
-            Done::Queue(Queue::open(&shared, &bridge, window).await.map(Box::new))
+            Completion::Queue(Queue::open(&shared, &bridge, window).await.map(Box::new))
         }));
     }
 
-    fn put(&mut self, batch: Vec<Outgoing>) {
+    fn send_batch(&mut self, batch: Vec<Outgoing>) {
         let mut records = Vec::with_capacity(batch.len());
         for outgoing in batch {
             let number = outgoing.number;
@@ -130,8 +130,8 @@ impl Driver<'_> {
             Target::Ready(Connection::Sink(mut sink)) if !records.is_empty() => {
                 let progress = self.progress.0.clone();
                 Target::Busy(Box::pin(async move {
-                    let answers = sink.put(records, &progress).await;
-                    Done::Put(sink, answers)
+                    let answers = sink.send_batch(records, &progress).await;
+                    Completion::Put(sink, answers)
                 }))
             }
             other => other,
@@ -139,7 +139,7 @@ impl Driver<'_> {
     }
 }
 
-async fn connect(bridge: Arc<Bridge>, address: usize, greets: bool, limits: Limits, is_plain: bool) -> Done {
+async fn connect(bridge: Arc<Bridge>, address: usize, greets: bool, limits: Limits, is_plain: bool) -> Completion {
     let (address, limit) = (&bridge.addresses[address], CONNECT_TIMEOUT.min(bridge.timeout));
     let connecting = async {
         Ok(match bridge.target {
@@ -153,17 +153,17 @@ async fn connect(bridge: Arc<Bridge>, address: usize, greets: bool, limits: Limi
         |limit: Duration| Failure::later(format!("no answer from {} within {} s", address.shown(), limit.as_secs()));
     match timeout(limit, Box::pin(connecting)).await.unwrap_or_else(|_| Err(late(limit))) {
         Ok(Connection::Sink(mut sink)) if greets => {
-            match timeout(bridge.timeout, sink.greet()).await.unwrap_or_else(|_| Err(late(bridge.timeout))) {
-                Ok(()) => Done::Connected(Connection::Sink(sink)),
-                Err(failure) => Done::NotConnected(failure, true),
+            match timeout(bridge.timeout, sink.probe()).await.unwrap_or_else(|_| Err(late(bridge.timeout))) {
+                Ok(()) => Completion::Connected(Connection::Sink(sink)),
+                Err(failure) => Completion::NotConnected(failure, true),
             }
         }
-        Ok(connection) => Done::Connected(connection),
-        Err(failure) => Done::NotConnected(failure, false),
+        Ok(connection) => Completion::Connected(connection),
+        Err(failure) => Completion::NotConnected(failure, false),
     }
 }
 
-async fn look_ahead(workers: Workers, session: String, search: Search) -> Done {
+async fn look_ahead(workers: Workers, session: String, search: Search) -> Completion {
     let keeps_order = search.keeps_order();
     let rank = Arc::new(move |in_flight, delivery: &Delivery| {
         search.rank(in_flight, Receipt::of(&delivery.subscription_ids)?.id, &delivery.message)
@@ -174,17 +174,17 @@ async fn look_ahead(workers: Workers, session: String, search: Search) -> Done {
         message.retain = delivery.retain;
         Some((Envelope { id, at, message }, keeps_order))
     });
-    Done::LookedAhead(found)
+    Completion::LookedAhead(found)
 }
 
-async fn republish(workers: Workers, session: String, id: u128, message: Message) -> Done {
+async fn republish(workers: Workers, session: String, id: u128, message: Message) -> Completion {
     if ["$SYS/", "$presence/", rules::TOPIC_PREFIX].iter().any(|prefix| message.topic().starts_with(prefix)) {
-        return Done::Republished(id, Err("only this broker may publish to its topic".to_owned()));
+        return Completion::Republished(id, Err("only this broker may publish to its topic".to_owned()));
     }
     let result = match workers.publish(&session, message, None).await {
         Some(Published::Delivered(_) | Published::Unheard) => Ok(()),
         Some(Published::Refused(reason)) => Err(format!("this broker refuses it: {}", reason.text())),
         None => Err("the node stops".to_owned()),
     };
-    Done::Republished(id, result)
+    Completion::Republished(id, result)
 }

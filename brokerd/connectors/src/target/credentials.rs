@@ -7,7 +7,7 @@ use brokerd_config::Bridge;
 use hyper::HeaderMap;
 use hyper::header::{HeaderName, HeaderValue, USER_AGENT};
 
-pub(super) const AGENT: &str = concat!("brokerd/", env!("CARGO_PKG_VERSION"));
+pub(super) const AGENT_NAME: &str = concat!("brokerd/", env!("CARGO_PKG_VERSION"));
 
 /// Reads files on a thread that may block.
 pub(super) async fn load<T: Send + 'static>(
@@ -31,7 +31,7 @@ pub(super) fn read_password(path: &Path) -> Result<String, String> {
 /// The headers of a request. `headers` replaces `User-Agent` and the defaults, and `headers_file` replaces all of them.
 pub(super) async fn headers(bridge: &Bridge, defaults: &[(&str, &str)]) -> Result<HeaderMap, Failure> {
     let mut all = header_map(defaults)?;
-    all.insert(USER_AGENT, HeaderValue::from_static(AGENT));
+    all.insert(USER_AGENT, HeaderValue::from_static(AGENT_NAME));
     all.extend(header_map(&bridge.headers)?);
     if let Some(path) = bridge.headers_file.clone() {
         all.extend(header_map(&load(move || read_headers(&path)).await?)?);

@@ -8,7 +8,7 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
 use super::Stream;
 
-const MAX_HEAD: usize = 32 << 10;
+const MAX_HEAD_SIZE: usize = 32 << 10;
 const PROTOCOL: &[u8] = b"HTTP/1.";
 
 /// The value of the header `Host`.
@@ -30,11 +30,11 @@ pub(super) async fn exchange(
     request.extend(b"\r\n");
     stream.write_all(&request).await?;
     stream.flush().await?;
-    read(stream).await
+    read_head(stream).await
 }
 
 /// Reads single bytes, because the bytes after the head belong to the next protocol.
-async fn read(stream: &mut dyn Stream) -> io::Result<Response<()>> {
+async fn read_head(stream: &mut dyn Stream) -> io::Result<Response<()>> {
     let not_http = || io::Error::other("the answer is not HTTP: check the scheme and the port");
     let mut head = Vec::new();
     while !head.ends_with(b"\n\r\n") && !head.ends_with(b"\n\n") {
@@ -42,7 +42,7 @@ async fn read(stream: &mut dyn Stream) -> io::Result<Response<()>> {
             io::ErrorKind::UnexpectedEof => io::Error::other("the connection closed before an HTTP answer"),
             _ => error,
         })?);
-        if head.len() > MAX_HEAD || !(head.starts_with(PROTOCOL) || PROTOCOL.starts_with(&head)) {
+        if head.len() > MAX_HEAD_SIZE || !(head.starts_with(PROTOCOL) || PROTOCOL.starts_with(&head)) {
             return Err(not_http());
         }
     }

@@ -48,7 +48,7 @@ impl Http {
     }
 
     /// A client for the same webhook, which connects at its first request.
-    pub(super) fn another(&self) -> Self {
+    pub(super) fn clone_unconnected(&self) -> Self {
         let (bridge, address, path) = (self.bridge.clone(), self.address.clone(), self.path.clone());
         Self { bridge, address, path, connection: None, is_broken: false, status: None }
     }
@@ -58,7 +58,7 @@ impl Http {
     }
 
     /// Whether the last status may mean an unknown device, although it looks like a misconfiguration.
-    pub(super) fn may_blame_device(&self) -> bool {
+    pub(super) fn may_be_unknown_device(&self) -> bool {
         let Bridge { sink, password_file, headers_file, .. } = &self.bridge;
         match self.status.map(|status| status.as_u16()) {
             Some(404 | 410) => true,
@@ -69,7 +69,7 @@ impl Http {
         }
     }
 
-    pub(super) const fn has_answer(&self) -> bool {
+    pub(super) const fn has_response(&self) -> bool {
         self.status.is_some()
     }
 
@@ -78,7 +78,7 @@ impl Http {
         self.status = None;
         let method = Method::from_bytes(self.bridge.method.as_bytes()).unwrap_or(Method::POST);
         let body = if method == Method::GET { Bytes::new() } else { Bytes::from(body) };
-        let path = path.map_or_else(|| Ok(self.path.clone()), |path| joined(&self.path, path).parse());
+        let path = path.map_or_else(|| Ok(self.path.clone()), |path| join_path(&self.path, path).parse());
         let path = path.map_err(|_| Failure::new(Kind::Refused, "its path is not valid in HTTP"))?;
         let request = || {
             let mut request = Request::new(Full::new(body.clone()));
@@ -96,7 +96,7 @@ impl Http {
         self.is_broken = opened.is_err();
         let mut connection = opened?;
         let sent = connection.send(request(), progress).await;
-        let response = sent.map_err(|error| no_answer(&self.address, &failure_of(&error)))?;
+        let response = sent.map_err(|error| no_response(&self.address, &to_failure(&error)))?;
         self.finish(connection, response)
     }
 
@@ -108,7 +108,7 @@ impl Http {
             connection.http.discard(body, MAX_BODY);
             self.connection = Some(connection);
         }
-        judge(head.status, head.headers.get(RETRY_AFTER).and_then(|value| value.to_str().ok()))
+        classify_status(head.status, head.headers.get(RETRY_AFTER).and_then(|value| value.to_str().ok()))
     }
 }
 
@@ -124,11 +124,11 @@ impl Connection {
         let mut defaults = vec![("host", &*host), ("accept", "application/json"), ("content-type", content_type)];
         defaults.extend(authorization.as_deref().map(|value| ("authorization", value)));
         let headers = headers(bridge, &defaults).await?;
-        let stream = open_stream(bridge, address).await.map_err(|failure| no_answer(address, &failure))?;
+        let stream = open_stream(bridge, address).await.map_err(|failure| no_response(address, &failure))?;
         let meter = Meter::default();
         let opened = http_client::Connection::over(meter.wrap(stream), Duration::MAX).await;
         Ok(Self {
-            http: opened.map_err(|error| no_answer(address, &Failure::later(error.to_string())))?,
+            http: opened.map_err(|error| no_response(address, &Failure::later(error.to_string())))?,
             headers,
             meter,
         })
@@ -146,18 +146,18 @@ impl Connection {
 }
 
 /// Appends a path and its query to the path and query of the address.
-fn joined(address: &Uri, more: &str) -> String {
+fn join_path(address: &Uri, more: &str) -> String {
     let (path, query) = more.split_once('?').map_or((more, None), |(path, query)| (path, Some(query)));
     let base = if path.is_empty() { address.path() } else { address.path().trim_end_matches('/') };
     let queries: Vec<&str> = address.query().into_iter().chain(query).collect();
     format!("{base}{path}{}{}", if queries.is_empty() { "" } else { "?" }, queries.join("&"))
 }
 
-fn no_answer(address: &BridgeAddress, failure: &Failure) -> Failure {
+fn no_response(address: &BridgeAddress, failure: &Failure) -> Failure {
     Failure::new(failure.kind, format!("no answer from {}: {failure}", address.shown()))
 }
 
-fn failure_of(error: &hyper::Error) -> Failure {
+fn to_failure(error: &hyper::Error) -> Failure {
     let Some(cause) = error.source() else { return Failure::new(Kind::Unclear, error.to_string()) };
     let of_tls = cause.downcast_ref::<io::Error>().and_then(|error| error.get_ref()?.downcast_ref::<Failure>());
     of_tls.cloned().unwrap_or_else(|| Failure::new(Kind::Unclear, format!("{error}: {cause}")))
@@ -168,13 +168,15 @@ fn authorization(user: Option<&str>, password: Option<&str>) -> Option<String> {
     user.map(basic).or_else(|| password.map(|token| format!("Bearer {token}")))
 }
 
-pub(super) fn judge(status: StatusCode, retry_after: Option<&str>) -> Result<(), Failure> {
+pub(super) fn classify_status(status: StatusCode, retry_after: Option<&str>) -> Result<(), Failure> {
     let (kind, remedy) = match status.as_u16() {
         200..=299 => return Ok(()),
         300..=399 => (Kind::Misconfigured, ": set `address` to the new place, because bridges follow no redirects"),
         400 | 409 | 413 | 415 | 422 => (Kind::Refused, ""),
         401 | 404 | 405 | 407 | 410 => (Kind::Misconfigured, ""),
-        408 | 425 | 429 | 502..=504 => (Kind::Later(retry_after.and_then(|text| delay(text, SystemTime::now()))), ""),
+        408 | 425 | 429 | 502..=504 => {
+            (Kind::Later(retry_after.and_then(|text| parse_retry_after(text, SystemTime::now()))), "")
+        }
         _ => (Kind::Unclear, ""),
     };
     let reason = status.canonical_reason().map(|reason| format!(" {reason}")).unwrap_or_default();
@@ -182,7 +184,7 @@ pub(super) fn judge(status: StatusCode, retry_after: Option<&str>) -> Result<(),
 }
 
 /// The milliseconds that `Retry-After` asks for, with a number of seconds or a date.
-fn delay(text: &str, now: SystemTime) -> Option<u64> {
+fn parse_retry_after(text: &str, now: SystemTime) -> Option<u64> {
     let until_date = || Some(httpdate::parse_http_date(text).ok()?.duration_since(now).unwrap_or_default());
     let delay = text.parse().ok().map(Duration::from_secs).or_else(until_date)?;
     Some(delay.as_millis().try_into().unwrap_or(u64::MAX))
@@ -202,26 +204,26 @@ mod tests {
     }
 
     #[test]
-    fn path_of_a_message_follows_that_of_the_address() {
+    fn message_path_is_appended_to_address() {
         for (address, more, wanted) in
             [("/", "/a", "/a"), ("/in/?k=1", "/a?b=2", "/in/a?k=1&b=2"), ("/in/", "?b", "/in/?b")]
         {
-            assert_eq!(joined(&address.parse().unwrap(), more), wanted);
+            assert_eq!(join_path(&address.parse().unwrap(), more), wanted);
         }
     }
 
     #[test]
     fn retry_after_is_seconds_or_a_date() {
         let now = SystemTime::UNIX_EPOCH + Duration::from_secs(10);
-        assert_eq!(delay("3", now), Some(3000));
-        assert_eq!(delay("Thu, 01 Jan 1970 00:01:00 GMT", now), Some(50_000));
-        assert_eq!(delay("Thu, 01 Jan 1970 00:00:01 GMT", now), Some(0));
-        assert_eq!(delay("soon", now), None);
+        assert_eq!(parse_retry_after("3", now), Some(3000));
+        assert_eq!(parse_retry_after("Thu, 01 Jan 1970 00:01:00 GMT", now), Some(50_000));
+        assert_eq!(parse_retry_after("Thu, 01 Jan 1970 00:00:01 GMT", now), Some(0));
+        assert_eq!(parse_retry_after("soon", now), None);
     }
 
     #[test]
-    fn status_decides_the_kind() {
-        let failure = |code| judge(StatusCode::from_u16(code).unwrap(), Some("2")).unwrap_err();
+    fn status_maps_to_failure_kind() {
+        let failure = |code| classify_status(StatusCode::from_u16(code).unwrap(), Some("2")).unwrap_err();
         assert_eq!(failure(400), Failure::new(Kind::Refused, "the server answers 400 Bad Request"));
         assert_eq!(failure(599), Failure::new(Kind::Unclear, "the server answers 599"));
         assert_eq!(failure(429).kind, Kind::Later(Some(2000)));

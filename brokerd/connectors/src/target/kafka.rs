@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bridge::{Failure, Kind};
-use brokerd_base::http_client::{self, shown};
+use brokerd_base::http_client::{self, escape_for_log};
 use brokerd_config::{Bridge, Sasl, Target};
 use parking_lot::Mutex;
 use rdkafka::config::RDKafkaLogLevel;
@@ -56,7 +56,7 @@ impl Kafka {
     }
 
     /// `Ok` means that all in-sync replicas have the record.
-    pub(super) async fn put(&mut self, batch: &[Record]) -> Vec<Answer> {
+    pub(super) async fn send_batch(&mut self, batch: &[Record]) -> Vec<Answer> {
         let deadline = Instant::now() + self.bridge.timeout.mul_f32(0.9);
         let mode = self.mode;
         let mut results = self.attempt(batch.iter().collect(), deadline).await;
@@ -67,7 +67,7 @@ impl Kafka {
                 *result = new;
             }
         }
-        answers(batch, results)
+        group_answers(batch, results)
     }
 
     /// Owns the producer meanwhile, so that a cancelled call leaves no records behind that could overtake later ones.
@@ -107,9 +107,10 @@ const TIMED_OUT: &str = "Kafka has not answered in time";
 /// find the bad record. That answer comes last, because a success lets the batches grow.
 ///
 /// A single refusal keeps its position: the successes after it prove that the record is at fault.
-fn answers(batch: &[Record], results: Vec<Result<(), Failure>>) -> Vec<Answer> {
+fn group_answers(batch: &[Record], results: Vec<Result<(), Failure>>) -> Vec<Answer> {
     let is_refusal = |answer: &Answer| matches!(answer.result, Err(Failure { kind: Kind::Refused, .. }));
-    let mut answers: Vec<_> = batch.chunks(1).zip(results).map(|(one, result)| Answer::about(one, result)).collect();
+    let mut answers: Vec<_> =
+        batch.chunks(1).zip(results).map(|(one, result)| Answer::for_records(one, result)).collect();
     if answers.iter().filter(|answer| is_refusal(answer)).count() > 1 {
         let shared = answers.extract_if(.., |answer| is_refusal(answer)).reduce(|mut shared, next| {
             shared.numbers.extend(next.numbers);
@@ -125,7 +126,7 @@ fn forbids_idempotence(code: Code) -> bool {
     matches!(code, Code::ClusterAuthorizationFailed | Code::UnsupportedFeature | Code::UnsupportedForMessageFormat)
 }
 
-fn kind(code: Code) -> Kind {
+fn failure_kind(code: Code) -> Kind {
     match code {
         Code::MessageSizeTooLarge | Code::MessageBatchTooLarge | Code::InvalidRecord | Code::InvalidTimestamp => {
             Kind::Refused
@@ -176,7 +177,7 @@ impl Producer {
         add_security(&mut config, bridge, *sasl, password);
         let events = Events::default();
         let client = config.create_with_context(events.clone()).map_err(|error| match error {
-            KafkaError::ClientCreation(why) => unusable(&shown(&why)),
+            KafkaError::ClientCreation(why) => unusable(&escape_for_log(&why)),
             // The text of these errors contains the value, which may be the password.
             KafkaError::ClientConfig(_, _, key, _) => unusable(&format!("`{key}` is invalid")),
             _ => unusable("a setting is invalid"),
@@ -224,7 +225,7 @@ impl Producer {
         let mut json = Vec::new();
         let encode = |record: &&Record| {
             let start = json.len();
-            record.write(super::message::Binary::Base64, &mut json);
+            record.write(super::message::BinaryFormat::Base64, &mut json);
             start..json.len()
         };
         let values: Vec<_> = records.iter().map(encode).collect();
@@ -257,8 +258,8 @@ impl Producer {
             _ => None,
         };
         if let Some((code, why)) = cause {
-            let kind = if kind(code) == Kind::Misconfigured { Kind::Misconfigured } else { Kind::Later(None) };
-            return Failure::new(kind, format!("Kafka: {}", shown(&why.replace(['"', '\''], "`"))));
+            let kind = if failure_kind(code) == Kind::Misconfigured { Kind::Misconfigured } else { Kind::Later(None) };
+            return Failure::new(kind, format!("Kafka: {}", escape_for_log(&why.replace(['"', '\''], "`"))));
         }
         let topic = &self.topic;
         let why = match code {
@@ -269,7 +270,7 @@ impl Producer {
             }
             _ => format!("Kafka: {code}"),
         };
-        Failure::new(kind(code), why)
+        Failure::new(failure_kind(code), why)
     }
 }
 
@@ -359,7 +360,7 @@ struct Connections {
 }
 
 /// Reads the server's error from a line such as `ProduceRequest failed: Broker: ERROR: explicit actions Retry`.
-fn refusal_in(line: &str) -> Option<String> {
+fn parse_refusal(line: &str) -> Option<String> {
     let error = line.split_once("ProduceRequest failed: Broker: ")?.1.split(": ").next()?;
     let remedy = if error.contains("in-sync replicas") {
         ": check the replicas and `min.insync.replicas` of the topic"
@@ -373,7 +374,7 @@ impl ClientContext for Events {
     fn log(&self, level: RDKafkaLogLevel, facility: &str, text: &str) {
         if !matches!(level, RDKafkaLogLevel::Debug) {
             tracing::info!(target: "rdkafka", facility, text, "the Kafka client reports");
-        } else if let Some(why) = refusal_in(text) {
+        } else if let Some(why) = parse_refusal(text) {
             self.0.lock().last_error = Some((Code::Retry, why));
         }
     }

@@ -47,7 +47,7 @@ struct Fields<'a> {
 
 /// The encoding of a payload that is not text.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Binary {
+pub(super) enum BinaryFormat {
     Base64,
     /// Into `payload`, in PostgreSQL's format of `bytea`.
     Hex,
@@ -87,7 +87,7 @@ impl Record {
     }
 
     /// Appends the body, or one JSON object.
-    pub(super) fn write(&self, binary: Binary, out: &mut Vec<u8>) {
+    pub(super) fn write(&self, binary: BinaryFormat, out: &mut Vec<u8>) {
         if let Some(body) = &self.request.body {
             return out.extend_from_slice(body);
         }
@@ -96,7 +96,7 @@ impl Record {
         let user = |property| if let Property::User(name, value) = property { Some((name, value)) } else { None };
         let payload = text(message.payload())
             .map(Cow::from)
-            .or_else(|| (binary == Binary::Hex).then(|| hex(message.payload()).into()));
+            .or_else(|| (binary == BinaryFormat::Hex).then(|| hex(message.payload()).into()));
         let fields = Fields {
             id: uuid(*id),
             at: *at,
@@ -137,7 +137,7 @@ fn hex(bytes: &[u8]) -> String {
     text
 }
 
-pub(super) fn array(batch: &[Record], binary: Binary) -> Vec<u8> {
+pub(super) fn json_array(batch: &[Record], binary: BinaryFormat) -> Vec<u8> {
     let mut out = Vec::with_capacity(2 + batch.iter().map(Record::estimated_size).sum::<usize>());
     out.push(b'[');
     for (index, record) in batch.iter().enumerate() {
@@ -150,10 +150,10 @@ pub(super) fn array(batch: &[Record], binary: Binary) -> Vec<u8> {
     out
 }
 
-pub(super) fn lines(batch: &[Record]) -> Vec<u8> {
+pub(super) fn json_lines(batch: &[Record]) -> Vec<u8> {
     let mut out = Vec::with_capacity(batch.iter().map(Record::estimated_size).sum());
     for record in batch {
-        record.write(Binary::Base64, &mut out);
+        record.write(BinaryFormat::Base64, &mut out);
         out.push(b'\n');
     }
     out
@@ -174,7 +174,8 @@ mod tests {
             envelope: Arc::new(Envelope { id: 1, at: 2, message }),
             ..Record::default()
         };
-        serde_json::from_slice::<Value>(&array(&[record.clone(), record], Binary::Base64)).unwrap()[1].clone()
+        serde_json::from_slice::<Value>(&json_array(&[record.clone(), record], BinaryFormat::Base64)).unwrap()[1]
+            .clone()
     }
 
     #[test]

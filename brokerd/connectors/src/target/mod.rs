@@ -29,8 +29,8 @@ pub(super) use stream::{Stream, open_stream};
 pub(super) fn problems(bridge: &Bridge) -> Vec<String> {
     let password = bridge.password_file.as_deref().and_then(|path| credentials::read_password(path).err());
     let headers = bridge.headers_file.as_deref().and_then(|path| credentials::read_headers(path).err());
-    let trust = bridge.addresses.iter().find_map(|address| tls::Settings::of(bridge, address)?.load().err());
-    let kind = sink::missing(&bridge.target).map(str::to_owned);
+    let trust = bridge.addresses.iter().find_map(|address| tls::Settings::for_address(bridge, address)?.load().err());
+    let kind = sink::missing_feature(&bridge.target).map(str::to_owned);
     let named = |why| format!("bridges.{}: {why}", bridge.name);
     [password, headers, trust, kind].into_iter().flatten().map(named).collect()
 }

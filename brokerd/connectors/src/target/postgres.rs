@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bridge::{Failure, Kind};
-use brokerd_base::http_client::shown;
+use brokerd_base::http_client::escape_for_log;
 use brokerd_config::{Bridge, BridgeAddress};
 use store::{Insertion, Login, NotInserted};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -13,19 +13,19 @@ use tokio::net::UnixStream;
 use tokio::runtime::Handle;
 use tokio::time::timeout;
 
-use super::message::{Binary, array};
+use super::message::{BinaryFormat, json_array};
 use super::progress::Meter;
 use super::{Progress, Record, Stream, password, stream, tls};
 
 /// The same default as for `persistence.postgres.user`.
-const USER: &str = "brokerd";
+const DEFAULT_USER: &str = "brokerd";
 const SSL_REQUEST: [u8; 8] = [0, 0, 0, 8, 0x04, 0xd2, 0x16, 0x2f];
 const CANCEL_TIMEOUT: Duration = Duration::from_secs(5);
 
 pub(super) struct Postgres {
     session: Arc<Session>,
     meter: Meter,
-    binary: Binary,
+    binary: BinaryFormat,
     is_broken: bool,
 }
 
@@ -46,25 +46,26 @@ impl Postgres {
     ) -> Result<Self, Failure> {
         let at = |kind, why: &str| Failure::new(kind, format!("PostgreSQL at {}: {why}", address.shown()));
         let failed = |error| match error {
-            NotInserted::Failed(why) | NotInserted::Lost(why) => at(Kind::Later(None), &shown(&why)),
+            NotInserted::Failed(why) | NotInserted::Lost(why) => at(Kind::Later(None), &escape_for_log(&why)),
             // No message is involved yet.
             NotInserted::Refused(why) | NotInserted::Denied(why) | NotInserted::Misconfigured(why) => {
-                at(Kind::Misconfigured, &shown(&why))
+                at(Kind::Misconfigured, &escape_for_log(&why))
             }
         };
         let password = password(bridge).await?;
-        let login = Login { database, user: bridge.username.as_deref().unwrap_or(USER), password: password.as_deref() };
+        let login =
+            Login { database, user: bridge.username.as_deref().unwrap_or(DEFAULT_USER), password: password.as_deref() };
         let (stream, peer) = open(bridge, address, &address.host).await.map_err(|it| at(it.kind, &it.why))?;
         let meter = Meter::default();
         let insertion = Insertion::open(meter.wrap(stream), login, statement).await.map_err(failed)?;
         let session = Arc::new(Session { insertion, bridge: bridge.clone(), address: address.clone(), peer });
         cancel_on_drop(&session, session.insertion.check()).await.map_err(failed)?;
-        let binary = if reads_only_text(statement) { Binary::Hex } else { Binary::Base64 };
+        let binary = if reads_only_text(statement) { BinaryFormat::Hex } else { BinaryFormat::Base64 };
         Ok(Self { session, meter, binary, is_broken: false })
     }
 
     pub(super) async fn insert(&mut self, batch: &[Record], progress: &Progress) -> Result<(), Failure> {
-        let json = array(batch, self.binary);
+        let json = json_array(batch, self.binary);
         self.meter.report_to(progress);
         let Err(error) = cancel_on_drop(&self.session, self.session.insertion.run(&json)).await else { return Ok(()) };
         // After a failover, another address may have the writable database.
@@ -75,7 +76,7 @@ impl Postgres {
             NotInserted::Misconfigured(why) => (Kind::Misconfigured, "PostgreSQL", why),
             NotInserted::Failed(why) | NotInserted::Lost(why) => (Kind::Later(None), "PostgreSQL", why),
         };
-        Err(Failure::new(kind, format!("{subject}: {}", shown(&why))))
+        Err(Failure::new(kind, format!("{subject}: {}", escape_for_log(&why))))
     }
 
     pub(super) fn is_broken(&self) -> bool {
@@ -97,7 +98,7 @@ async fn open(bridge: &Bridge, address: &BridgeAddress, host: &str) -> Result<(B
         let socket = UnixStream::connect(format!("{host}/.s.PGSQL.{}", address.port)).await.map_err(failed)?;
         return Ok((Box::new(socket), host.to_owned()));
     }
-    let trust = tls::trust(bridge, address).await?;
+    let trust = tls::client_config(bridge, address).await?;
     let mut tcp = stream::connect(host, address.port, bridge.timeout).await?;
     let peer = tcp.peer_addr().map_err(failed)?.ip().to_string();
     let Some(trust) = trust else { return Ok((Box::new(tcp), peer)) };
@@ -114,15 +115,15 @@ async fn open(bridge: &Bridge, address: &BridgeAddress, host: &str) -> Result<(B
 /// PostgreSQL does not notice a closed connection while a statement waits for a lock. Without a cancel request, each
 /// timeout would leave one more server process behind.
 async fn cancel_on_drop<T>(session: &Arc<Session>, statement: impl Future<Output = T>) -> T {
-    let mut running = Running(Some(session));
+    let mut running = CancelGuard(Some(session));
     let result = statement.await;
     running.0 = None;
     result
 }
 
-struct Running<'a>(Option<&'a Arc<Session>>);
+struct CancelGuard<'a>(Option<&'a Arc<Session>>);
 
-impl Drop for Running<'_> {
+impl Drop for CancelGuard<'_> {
     fn drop(&mut self) {
         let (Some(session), Ok(runtime)) = (self.0.cloned(), Handle::try_current()) else { return };
         // The task keeps the connection open, because PgBouncer cancels only for clients that it still has.

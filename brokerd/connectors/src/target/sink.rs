@@ -18,7 +18,7 @@ pub(crate) struct Answer {
 }
 
 impl Answer {
-    pub(super) fn about(records: &[Record], result: Result<(), Failure>) -> Self {
+    pub(super) fn for_records(records: &[Record], result: Result<(), Failure>) -> Self {
         Self { numbers: records.iter().map(|record| record.number).collect(), result }
     }
 }
@@ -45,31 +45,33 @@ impl Sink {
             Target::Postgres { database, statement } => {
                 Self::Postgres(Box::new(Box::pin(Postgres::connect(bridge, address, database, statement)).await?))
             }
-            other => return Err(Failure::misconfigured(missing(other).unwrap_or("this is another MQTT broker"))),
+            other => {
+                return Err(Failure::misconfigured(missing_feature(other).unwrap_or("this is another MQTT broker")));
+            }
         })
     }
 
     /// Checks what [`Self::connect`] cannot.
-    pub(crate) async fn greet(&mut self) -> Result<(), Failure> {
-        if let Self::Http(webhook) = self { webhook.greet().await } else { Ok(()) }
+    pub(crate) async fn probe(&mut self) -> Result<(), Failure> {
+        if let Self::Http(webhook) = self { webhook.probe().await } else { Ok(()) }
     }
 
     /// Each record is in one answer. Drop the sink too if you drop this future.
-    pub(crate) async fn put(&mut self, batch: Vec<Record>, progress: &Progress) -> Vec<Answer> {
+    pub(crate) async fn send_batch(&mut self, batch: Vec<Record>, progress: &Progress) -> Vec<Answer> {
         match self {
-            Self::Http(webhook) => webhook.put(batch, progress).await,
+            Self::Http(webhook) => webhook.send_batch(batch, progress).await,
             Self::Rules(workers) => {
                 let events: Vec<_> = batch.iter().map(|it| (it.envelope.id, it.envelope.message.payload())).collect();
                 let (done, refusal) = workers.run_event_rules(&events).await;
                 let later =
                     |reason: mqtt::ReasonCode| Failure::later(format!("an output is refused: {}", reason.text()));
-                let rest = refusal.map(|reason| Answer::about(&batch[done..], Err(later(reason))));
-                (done > 0).then(|| Answer::about(&batch[..done], Ok(()))).into_iter().chain(rest).collect()
+                let rest = refusal.map(|reason| Answer::for_records(&batch[done..], Err(later(reason))));
+                (done > 0).then(|| Answer::for_records(&batch[..done], Ok(()))).into_iter().chain(rest).collect()
             }
             #[cfg(feature = "kafka")]
-            Self::Kafka(kafka) => kafka.put(&batch).await,
+            Self::Kafka(kafka) => kafka.send_batch(&batch).await,
             #[cfg(feature = "postgres")]
-            Self::Postgres(postgres) => vec![Answer::about(&batch, postgres.insert(&batch, progress).await)],
+            Self::Postgres(postgres) => vec![Answer::for_records(&batch, postgres.insert(&batch, progress).await)],
         }
     }
 
@@ -87,7 +89,7 @@ impl Sink {
 }
 
 /// Why this build does not support such a bridge.
-pub(super) const fn missing(target: &Target) -> Option<&'static str> {
+pub(super) const fn missing_feature(target: &Target) -> Option<&'static str> {
     match target {
         Target::Kafka { .. } if cfg!(not(feature = "kafka")) => {
             Some("this brokerd was built without kafka: install a package, or build it with `--features kafka`")
@@ -106,7 +108,7 @@ mod tests {
     fn futures_are_send(bridge: &Bridge, address: &BridgeAddress, sink: &mut Sink) {
         fn is_send(_: impl Send) {}
         is_send(Sink::connect(bridge, address));
-        is_send(sink.greet());
-        is_send(sink.put(Vec::new(), &Progress::default()));
+        is_send(sink.probe());
+        is_send(sink.send_batch(Vec::new(), &Progress::default()));
     }
 }

@@ -10,7 +10,7 @@ use socket2::SockRef;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::{TcpStream, lookup_host};
 
-use super::credentials::{AGENT, header_map};
+use super::credentials::{AGENT_NAME, header_map};
 use super::{head, tls, websocket};
 
 /// With little unsent data in the kernel, an accepted write means that a slow connection makes progress.
@@ -22,7 +22,7 @@ pub(crate) trait Stream: AsyncRead + AsyncWrite + Unpin + Send {}
 impl<T: AsyncRead + AsyncWrite + Unpin + Send> Stream for T {}
 
 pub(crate) async fn open_stream(bridge: &Bridge, address: &BridgeAddress) -> Result<Box<dyn Stream>, Failure> {
-    let trust = tls::trust(bridge, address).await?;
+    let trust = tls::client_config(bridge, address).await?;
     let tcp = match &bridge.proxy {
         Some((host, port)) => tunnel(host, *port, address, bridge.timeout).await?,
         None => connect(&address.host, address.port, bridge.timeout).await?,
@@ -59,7 +59,7 @@ async fn tunnel(host: &str, port: u16, address: &BridgeAddress, timeout: Duratio
     let connected = connect(host, port, timeout).await;
     let mut stream = connected.map_err(|failure| Failure::later(format!("the proxy: {failure}")))?;
     let target = format!("{}:{}", address.bracketed_host(), address.port);
-    let headers = header_map(&[("host", &*target), ("user-agent", AGENT)])?;
+    let headers = header_map(&[("host", &*target), ("user-agent", AGENT_NAME)])?;
     let proxy = format!("the proxy {host} port {port}");
     let answer = head::exchange(&mut stream, "CONNECT", &target, &headers).await;
     let status = answer.map_err(|error| Failure::later(format!("{proxy}: {error}")))?.status();

@@ -26,23 +26,23 @@ const KEYS: Keys = Keys::TLS_CA.with_certificate();
 pub(super) struct Settings {
     /// Without it, any certificate is accepted.
     ca: Option<PathBuf>,
-    own: Option<(PathBuf, PathBuf)>,
+    client_cert: Option<(PathBuf, PathBuf)>,
     alpn: Vec<Vec<u8>>,
 }
 
 impl Settings {
     /// `None` if the address has no TLS.
-    pub(super) fn of(bridge: &Bridge, address: &BridgeAddress) -> Option<Self> {
+    pub(super) fn for_address(bridge: &Bridge, address: &BridgeAddress) -> Option<Self> {
         address.has_tls.then(|| Self {
             ca: (!address.is_unverified || bridge.has_own_ca()).then(|| bridge.tls_ca.clone()),
-            own: bridge.tls_own.clone(),
+            client_cert: bridge.tls_own.clone(),
             alpn: bridge.tls_alpn.iter().map(|name| name.clone().into_bytes()).collect(),
         })
     }
 
     /// Blocks on the disk.
     pub(super) fn load(self) -> Result<Arc<ClientConfig>, String> {
-        let own = self.own.as_ref().map(|(certificate, key)| (&**certificate, &**key));
+        let own = self.client_cert.as_ref().map(|(certificate, key)| (&**certificate, &**key));
         let mut config = self.ca.as_ref().map_or_else(|| tls::unverified_client(own), |ca| tls::client(ca, own))?;
         config.alpn_protocols = self.alpn;
         Ok(Arc::new(config))
@@ -50,8 +50,11 @@ impl Settings {
 }
 
 /// Reads the files at each call, because rotation replaces them. `None` if the address has no TLS.
-pub(crate) async fn trust(bridge: &Bridge, address: &BridgeAddress) -> Result<Option<Arc<ClientConfig>>, Failure> {
-    let Some(settings) = Settings::of(bridge, address) else { return Ok(None) };
+pub(crate) async fn client_config(
+    bridge: &Bridge,
+    address: &BridgeAddress,
+) -> Result<Option<Arc<ClientConfig>>, Failure> {
+    let Some(settings) = Settings::for_address(bridge, address) else { return Ok(None) };
     load(move || settings.load()).await.map(Some)
 }
 

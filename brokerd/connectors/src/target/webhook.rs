@@ -12,7 +12,7 @@ use tokio::task::JoinSet;
 use tokio::time::Instant;
 
 use super::http::Http;
-use super::message::{Binary, array, lines};
+use super::message::{BinaryFormat, json_array, json_lines};
 use super::sink::Answer;
 use super::{Progress, Record};
 
@@ -34,48 +34,48 @@ impl Webhook {
     pub(super) async fn connect(bridge: &Bridge, address: &BridgeAddress, path: &str) -> Result<Self, Failure> {
         let (format, first) = (bridge.sink.shape.format, Http::connect(bridge, address, path).await?);
         let others: Vec<Http> =
-            (1..bridge.requests).filter(|_| format == Format::Single).map(|_| first.another()).collect();
+            (1..bridge.requests).filter(|_| format == Format::Single).map(|_| first.clone_unconnected()).collect();
         let lanes = [first].into_iter().chain(others).collect();
         Ok(Self { format, lanes, has_other_addresses: bridge.addresses.len() > 1, failing_since: None })
     }
 
     /// Posts an empty array, because an HTTP server checks path and password only for a request. In the other formats, a
     /// request without a message could have an effect.
-    pub(super) async fn greet(&mut self) -> Result<(), Failure> {
+    pub(super) async fn probe(&mut self) -> Result<(), Failure> {
         let Some(http) = self.lanes.first_mut().filter(|_| self.format == Format::Array) else { return Ok(()) };
-        match http.post(array(&[], Binary::Base64), None, &Progress::default()).await {
+        match http.post(json_array(&[], BinaryFormat::Base64), None, &Progress::default()).await {
             // A server may refuse an empty array, but accept messages.
             Err(Failure { kind: Kind::Refused, .. }) => Ok(()),
             result => result,
         }
     }
 
-    pub(super) async fn put(&mut self, batch: Vec<Record>, progress: &Progress) -> Vec<Answer> {
+    pub(super) async fn send_batch(&mut self, batch: Vec<Record>, progress: &Progress) -> Vec<Answer> {
         let body = match self.format {
-            Format::Array => array(&batch, Binary::Base64),
-            Format::Lines => lines(&batch),
-            Format::Single => return self.put_each(batch, progress).await,
+            Format::Array => json_array(&batch, BinaryFormat::Base64),
+            Format::Lines => json_lines(&batch),
+            Format::Single => return self.send_each(batch, progress).await,
         };
         let mut result = self.lanes[0].post(body, None, progress).await;
         // If the server takes an empty array, the path is right.
         let may_be_right = self.format == Format::Array || self.trusts_address();
-        if may_be_right && self.lanes[0].may_blame_device() && self.greet().await.is_ok() {
+        if may_be_right && self.lanes[0].may_be_unknown_device() && self.probe().await.is_ok() {
             result = result.map_err(as_refusal);
         }
-        self.note_result(result.is_err());
-        vec![Answer::about(&batch, result)]
+        self.record_result(result.is_err());
+        vec![Answer::for_records(&batch, result)]
     }
 
     fn trusts_address(&self) -> bool {
         !self.has_other_addresses || self.failing_since.is_none_or(|it| it.elapsed() < FAILOVER_DELAY)
     }
 
-    fn note_result(&mut self, is_failing: bool) {
+    fn record_result(&mut self, is_failing: bool) {
         self.failing_since = is_failing.then(|| self.failing_since.unwrap_or_else(Instant::now));
     }
 
     /// A publisher always uses the same lane, so its messages keep their order.
-    async fn put_each(&mut self, batch: Vec<Record>, progress: &Progress) -> Vec<Answer> {
+    async fn send_each(&mut self, batch: Vec<Record>, progress: &Progress) -> Vec<Answer> {
         let mut parts: Vec<Vec<Record>> = self.lanes.iter().map(|_| Vec::new()).collect();
         for record in batch {
             let key = BuildHasherDefault::<DefaultHasher>::new().hash_one(publisher(&record));
@@ -93,7 +93,7 @@ impl Webhook {
         self.lanes = lanes;
         let mut answers: Vec<Answer> = answers.into_iter().flatten().collect();
         answers.sort_by_key(|answer| answer.numbers.first().copied());
-        self.note_result(answers.iter().all(|answer| answer.result.is_err()));
+        self.record_result(answers.iter().all(|answer| answer.result.is_err()));
         answers
     }
 
@@ -122,15 +122,15 @@ async fn send_in_order(
     let (mut answers, mut records, mut postponed) = (Vec::new(), VecDeque::from(records), 0);
     while let Some(record) = records.pop_front() {
         let mut body = Vec::new();
-        record.write(Binary::Base64, &mut body);
+        record.write(BinaryFormat::Base64, &mut body);
         let mut result = lane.post(body, record.request.path.as_deref(), progress).await;
-        if trusts_address && lane.may_blame_device() {
+        if trusts_address && lane.may_be_unknown_device() {
             result = result.map_err(as_refusal);
         }
         let mut numbers = vec![record.number];
         if let Err(failure) = &result {
             postponed += 1;
-            let goes_on = matches!(failure.kind, Kind::Later(_)) && lane.has_answer() && postponed <= MAX_POSTPONED;
+            let goes_on = matches!(failure.kind, Kind::Later(_)) && lane.has_response() && postponed <= MAX_POSTPONED;
             let mut waiting = vec![record];
             for later in std::mem::take(&mut records) {
                 let follows = |it: &Record| {

@@ -31,7 +31,7 @@ pub(super) async fn upgrade(
     let answer = answer.map_err(|error| failed(Kind::Later(None), &error.to_string()))?;
     let header = |name| answer.headers().get(name)?.to_str().ok();
     if answer.status() != StatusCode::SWITCHING_PROTOCOLS {
-        return Err(match http::judge(answer.status(), header("retry-after")) {
+        return Err(match http::classify_status(answer.status(), header("retry-after")) {
             Err(Failure { kind: kind @ Kind::Later(_), why }) => failed(kind, &why),
             Err(Failure { why, .. }) if answer.status().is_server_error() => failed(Kind::Later(None), &why),
             Err(Failure { why, .. }) if answer.status().is_redirection() => failed(Kind::Misconfigured, &why),

@@ -15,7 +15,7 @@ use brokerd_config::{self as config, Bind, Kind};
 use mio::net::{TcpListener, UnixListener};
 use socket2::{Domain, Protocol, SockAddr, SockRef, Socket, TcpKeepalive, Type};
 
-use crate::transport::{StdSocket, Waits};
+use crate::transport::{Readiness, StdSocket};
 
 /// Closes the connections of vanished clients that use no MQTT Keep Alive, after 15 minutes.
 const KEEP_ALIVE: TcpKeepalive =
@@ -57,15 +57,15 @@ impl Drop for SocketFile {
 }
 
 #[derive(Debug)]
-pub(super) struct Listening(Vec<(Listens, Waits)>);
+pub(super) struct Listening(Vec<(ListenSocket, Readiness)>);
 
 #[derive(Debug)]
-enum Listens {
+enum ListenSocket {
     Tcp(TcpListener),
     Unix(UnixListener, #[allow(dead_code, reason = "removes the file when dropped")] SocketFile),
 }
 
-impl AsRawFd for Listens {
+impl AsRawFd for ListenSocket {
     fn as_raw_fd(&self) -> RawFd {
         match self {
             Self::Tcp(socket) => socket.as_raw_fd(),
@@ -74,7 +74,7 @@ impl AsRawFd for Listens {
     }
 }
 
-impl Listens {
+impl ListenSocket {
     /// Accepts without blocking. Clients of a Unix socket get the loopback address with port 0.
     fn accept(&self) -> io::Result<(StdSocket, SocketAddr)> {
         match self {
@@ -89,12 +89,12 @@ impl Listens {
 
 impl Listening {
     /// Changes the backlog, and the mode of a socket's file, while the socket listens.
-    pub(super) fn adjust(&self, config: &config::Listener) -> io::Result<()> {
+    pub(super) fn reconfigure(&self, config: &config::Listener) -> io::Result<()> {
         let backlog = i32::try_from(config.backlog).unwrap_or(i32::MAX);
         for (socket, _) in &self.0 {
             match socket {
-                Listens::Tcp(socket) => SockRef::from(socket).listen(backlog)?,
-                Listens::Unix(socket, _) => SockRef::from(socket).listen(backlog)?,
+                ListenSocket::Tcp(socket) => SockRef::from(socket).listen(backlog)?,
+                ListenSocket::Unix(socket, _) => SockRef::from(socket).listen(backlog)?,
             }
         }
         match &config.bind {
@@ -114,15 +114,15 @@ impl Listening {
 }
 
 fn poll_accept(
-    socket: &Listens,
-    waits: &Waits,
+    socket: &ListenSocket,
+    waits: &Readiness,
     context: &mut Context<'_>,
 ) -> Poll<io::Result<(StdSocket, SocketAddr)>> {
     loop {
         match socket.accept() {
             Err(error) if error.kind() == ErrorKind::Interrupted => {}
             Err(error) if error.kind() == ErrorKind::WouldBlock => {
-                waits.note_empty();
+                waits.clear_readable();
                 ready!(waits.poll_readable(socket.as_raw_fd(), context))?;
             }
             accepted => return Poll::Ready(accepted),
@@ -135,11 +135,11 @@ fn poll_accept(
 pub(super) fn bind(key: &str, to: &Bind) -> io::Result<(Bound, Bind)> {
     match to {
         Bind::Address(listen) => {
-            let (sockets, bound) = sockets::bind(key, *listen, tcp)?;
+            let (sockets, bound) = sockets::bind(key, *listen, bind_tcp)?;
             Ok((Bound { sockets, file: None }, Bind::Address(bound)))
         }
         Bind::Path { path, mode } => {
-            remove_dead(path)?;
+            remove_stale_socket(path)?;
             let socket = Socket::new(Domain::UNIX, Type::STREAM, None)?;
             socket.set_nonblocking(true)?;
             socket.bind(&SockAddr::unix(path)?)?;
@@ -152,7 +152,7 @@ pub(super) fn bind(key: &str, to: &Bind) -> io::Result<(Bound, Bind)> {
     }
 }
 
-fn tcp(address: SocketAddr) -> io::Result<(Socket, SocketAddr)> {
+fn bind_tcp(address: SocketAddr) -> io::Result<(Socket, SocketAddr)> {
     let socket = Socket::new(Domain::for_address(address), Type::STREAM, Some(Protocol::TCP))?;
     socket.set_reuse_address(true)?;
     socket.set_nonblocking(true)?;
@@ -163,7 +163,7 @@ fn tcp(address: SocketAddr) -> io::Result<(Socket, SocketAddr)> {
     Ok((socket, address))
 }
 
-fn remove_dead(path: &Path) -> io::Result<()> {
+fn remove_stale_socket(path: &Path) -> io::Result<()> {
     match std::fs::symlink_metadata(path) {
         Err(error) if error.kind() == ErrorKind::NotFound => return Ok(()),
         Err(error) => return Err(error),
@@ -187,10 +187,10 @@ impl Bound {
         let listen = |socket: Socket| {
             socket.listen(i32::try_from(backlog).unwrap_or(i32::MAX))?;
             let socket = match file.take() {
-                None => Listens::Tcp(TcpListener::from_std(socket.into())),
-                Some(file) => Listens::Unix(UnixListener::from_std(socket.into()), file),
+                None => ListenSocket::Tcp(TcpListener::from_std(socket.into())),
+                Some(file) => ListenSocket::Unix(UnixListener::from_std(socket.into()), file),
             };
-            Ok((socket, Waits::new()))
+            Ok((socket, Readiness::new()))
         };
         self.sockets.into_iter().map(listen).collect::<io::Result<_>>().map(Listening)
     }
@@ -200,21 +200,21 @@ impl Bound {
 mod tests {
     #![allow(clippy::unwrap_used, clippy::expect_used)]
     use super::*;
-    use crate::transport::epoll::telling;
+    use crate::transport::epoll::with_epoll;
 
-    fn at(path: &Path) -> Bind {
+    fn unix_bind(path: &Path) -> Bind {
         Bind::Path { path: path.to_owned(), mode: 0o600 }
     }
 
     #[tokio::test]
-    async fn the_kernel_looks_after_connections_that_say_nothing() {
+    async fn accepted_sockets_have_tcp_keepalive() {
         let any = SocketAddr::from(([127, 0, 0, 1], 0));
         let (bound, Bind::Address(listen)) = bind("bind", &Bind::Address(any.into())).unwrap() else {
             unreachable!("it is bound to an address")
         };
         let listener = bound.listen(1).unwrap();
         let client = tokio::net::TcpStream::connect(listen.address()).await.unwrap();
-        let (accepted, from) = telling(listener.accept()).await.unwrap();
+        let (accepted, from) = with_epoll(listener.accept()).await.unwrap();
         assert_eq!(from, client.local_addr().unwrap());
         let StdSocket::Tcp(accepted) = accepted else { unreachable!("it is TCP") };
         let accepted = socket2::SockRef::from(&accepted);
@@ -227,7 +227,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_dead_socket_is_replaced_and_a_live_one_and_a_file_are_not() {
+    async fn only_stale_socket_file_is_replaced() {
         let directory = tempfile::tempdir().unwrap();
         let path = directory.path().join("mqtt.sock");
         // The socket never listens, because a child process of another test may inherit it for a moment.
@@ -235,14 +235,14 @@ mod tests {
         dead.bind(&socket2::SockAddr::unix(&path).unwrap()).unwrap();
         drop(dead);
         assert!(path.exists(), "the file of a dead process stays");
-        let listening = bind("socket", &at(&path)).unwrap().0.listen(1).unwrap();
+        let listening = bind("socket", &unix_bind(&path)).unwrap().0.listen(1).unwrap();
         assert_eq!(std::fs::metadata(&path).unwrap().mode() & 0o777, 0o600);
-        let error = bind("socket", &at(&path)).unwrap_err();
+        let error = bind("socket", &unix_bind(&path)).unwrap_err();
         assert_eq!(error.kind(), ErrorKind::AddrInUse);
         drop(listening);
         assert!(!path.exists(), "a closed listener takes its file along");
         std::fs::write(&path, "precious").unwrap();
-        assert_eq!(bind("socket", &at(&path)).unwrap_err().kind(), ErrorKind::AlreadyExists);
+        assert_eq!(bind("socket", &unix_bind(&path)).unwrap_err().kind(), ErrorKind::AlreadyExists);
         assert_eq!(std::fs::read_to_string(&path).unwrap(), "precious");
     }
 }

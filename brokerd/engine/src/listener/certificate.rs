@@ -13,10 +13,10 @@ use rustls::server::{NoServerSessionStorage, WebPkiClientVerifier};
 use rustls::sign::SingleCertAndKey;
 use rustls::{RootCertStore, ServerConfig};
 
-use super::contents::{self, Contents, Problem, named};
 use super::expiry;
-use super::resumption::WhileInForce;
-use super::verifier::Explaining;
+use super::resumption::ValidatingTicketer;
+use super::tls_files::{self, FileError, TlsFiles, file_error};
+use super::verifier::ExplainingVerifier;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Certificate {
@@ -29,42 +29,42 @@ pub struct Certificate {
 }
 
 #[derive(Debug)]
-pub(super) struct Loaded {
+pub(super) struct LoadedTls {
     pub(super) config: Arc<ServerConfig>,
     /// Expiry in seconds since 1970, or 0 if unreadable.
     pub(super) expires: i64,
-    pub(super) contents: Contents,
-    files: Vec<Stamp>,
+    pub(super) contents: TlsFiles,
+    files: Vec<FileStamp>,
 }
 
 /// The path of a file, with its modification time and size when it was read.
 #[derive(Clone, Debug, PartialEq, Eq)]
-struct Stamp(PathBuf, Option<(SystemTime, u64)>);
+struct FileStamp(PathBuf, Option<(SystemTime, u64)>);
 
-impl Stamp {
-    fn of(path: &Path) -> Self {
+impl FileStamp {
+    fn read(path: &Path) -> Self {
         let metadata = std::fs::metadata(path).ok();
         Self(path.to_owned(), metadata.and_then(|metadata| Some((metadata.modified().ok()?, metadata.len()))))
     }
 }
 
-impl Loaded {
-    fn new(config: ServerConfig, contents: Contents, files: Vec<Stamp>) -> Self {
+impl LoadedTls {
+    fn new(config: ServerConfig, contents: TlsFiles, files: Vec<FileStamp>) -> Self {
         let own = contents.certified.cert.first().and_then(|own| Facts::of(own));
         Self { config: Arc::new(config), expires: own.map_or(0, |own| *own.in_force.end()), contents, files }
     }
 
     /// An unusable file is tried again, because corrected permissions do not change its stamp.
     pub(super) fn is_stale(&self) -> bool {
-        !self.contents.unusable.is_empty() || self.files.iter().any(|stamp| Stamp::of(&stamp.0) != *stamp)
+        !self.contents.unusable.is_empty() || self.files.iter().any(|stamp| FileStamp::read(&stamp.0) != *stamp)
     }
 
-    pub(super) fn trouble(&self) -> Option<String> {
-        expiry::trouble(&self.contents.certified.cert, now())
+    pub(super) fn cert_warning(&self) -> Option<String> {
+        expiry::cert_warning(&self.contents.certified.cert, now())
     }
 
-    pub(super) fn crl_trouble(&self) -> Option<String> {
-        expiry::crl_trouble(&self.contents.revocations, now())
+    pub(super) fn crl_warning(&self) -> Option<String> {
+        expiry::crl_warning(&self.contents.revocations, now())
     }
 }
 
@@ -77,27 +77,27 @@ pub(super) fn load(
     kind: Kind,
     tls: &config::Tls,
     tickets: &Tickets,
-    former: Option<&Contents>,
-) -> Result<Loaded, Problem> {
+    former: Option<&TlsFiles>,
+) -> Result<LoadedTls, FileError> {
     let paths = [Some(&tls.certificate), Some(&tls.key), tls.client_ca.as_ref(), tls.crl.as_ref()];
     // Taken before reading, so that a concurrent change causes another reload.
-    let files = paths.into_iter().flatten().map(|path| Stamp::of(path)).collect();
-    let contents = Contents::read(tls, former)?;
+    let files = paths.into_iter().flatten().map(|path| FileStamp::read(path)).collect();
+    let contents = TlsFiles::read(tls, former)?;
     let config = server_config(kind, tls, tickets, &contents)?;
-    Ok(Loaded::new(config, contents, files))
+    Ok(LoadedTls::new(config, contents, files))
 }
 
 fn server_config(
     kind: Kind,
     tls: &config::Tls,
     tickets: &Tickets,
-    contents: &Contents,
-) -> Result<ServerConfig, Problem> {
-    let Contents { certified, authorities, revocations, .. } = contents.clone();
+    contents: &TlsFiles,
+) -> Result<ServerConfig, FileError> {
+    let TlsFiles { certified, authorities, revocations, .. } = contents.clone();
     let provider = Arc::new(ring::default_provider());
     let builder = ServerConfig::builder_with_provider(provider.clone());
     let builder = builder.with_safe_default_protocol_versions().map_err(|error| error.to_string());
-    let builder = builder.map_err(named("certificate", &tls.certificate))?;
+    let builder = builder.map_err(file_error("certificate", &tls.certificate))?;
     // Tickets are valid only among listeners with the same rules for client certificates.
     // CRLs are not part of `trust`, or each new CRL would cost every client a full handshake.
     let mut trust = vec![u8::from(tls.require_client_certificate)];
@@ -107,13 +107,16 @@ fn server_config(
             let mut roots = RootCertStore::empty();
             for authority in &authorities {
                 trust.extend_from_slice(authority);
-                roots.add(authority.clone()).map_err(|error| error.to_string()).map_err(named("client_ca", path))?;
+                roots
+                    .add(authority.clone())
+                    .map_err(|error| error.to_string())
+                    .map_err(file_error("client_ca", path))?;
             }
             let verifier = WebPkiClientVerifier::builder_with_provider(Arc::new(roots), provider);
             let verifier =
                 if tls.require_client_certificate { verifier } else { verifier.allow_unauthenticated() }.build();
-            let verifier = verifier.map_err(|error| error.to_string()).map_err(named("client_ca", path))?;
-            let verifier = Explaining { inner: verifier, authorities, revocations: revocations.clone() };
+            let verifier = verifier.map_err(|error| error.to_string()).map_err(file_error("client_ca", path))?;
+            let verifier = ExplainingVerifier { inner: verifier, authorities, revocations: revocations.clone() };
             builder.with_client_cert_verifier(Arc::new(verifier))
         }
     };
@@ -121,7 +124,7 @@ fn server_config(
     let mut config = builder.with_cert_resolver(Arc::new(SingleCertAndKey::from(certified)));
     let tickets = tickets.of_listener(&trust);
     config.ticketer = if tls.client_ca.is_some() {
-        Arc::new(WhileInForce { tickets, revocations, needs_certificate: tls.require_client_certificate })
+        Arc::new(ValidatingTicketer { tickets, revocations, needs_certificate: tls.require_client_certificate })
     } else {
         tickets
     };
@@ -136,14 +139,14 @@ fn server_config(
 
 /// Reads the files of a service other than MQTT. It has few clients, so it keeps TLS sessions in memory and issues no
 /// tickets.
-pub(super) fn of_service(certificate: &Path, key: &Path, protocols: &[&[u8]]) -> Result<Loaded, Problem> {
-    let files = [certificate, key].map(Stamp::of).to_vec();
-    let certified = contents::certified(certificate, key)?;
-    let contents = Contents::of_certificate(certified.clone());
+pub(super) fn load_for_service(certificate: &Path, key: &Path, protocols: &[&[u8]]) -> Result<LoadedTls, FileError> {
+    let files = [certificate, key].map(FileStamp::read).to_vec();
+    let certified = tls_files::read_certified_key(certificate, key)?;
+    let contents = TlsFiles::from_certificate(certified.clone());
     let builder = ServerConfig::builder_with_provider(Arc::new(ring::default_provider()));
     let builder = builder.with_safe_default_protocol_versions().map_err(|error| error.to_string());
-    let builder = builder.map_err(named("certificate", certificate))?.with_no_client_auth();
+    let builder = builder.map_err(file_error("certificate", certificate))?.with_no_client_auth();
     let mut config = builder.with_cert_resolver(Arc::new(SingleCertAndKey::from(certified)));
     config.alpn_protocols = protocols.iter().map(|protocol| protocol.to_vec()).collect();
-    Ok(Loaded::new(config, contents, files))
+    Ok(LoadedTls::new(config, contents, files))
 }

@@ -16,9 +16,9 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
 use super::bind::{BindError, Bound, Listening, bind};
-use super::certificate::{self, Certificate, Loaded};
-use super::contents::{Contents, Problem};
-use super::saved_lists::SavedLists;
+use super::certificate::{self, Certificate, LoadedTls};
+use super::saved_crls::SavedCrls;
+use super::tls_files::{FileError, TlsFiles};
 use super::{Clients, Listener, Service, State, accept};
 
 /// Interval between checks of certificate files and ticket keys.
@@ -39,37 +39,37 @@ pub enum ControlError {
 
 pub struct Listeners {
     /// Locked for a whole command or reload, so that these run one after the other.
-    pub(super) managed: Arc<Mutex<Vec<Managed>>>,
+    pub(super) managed: Arc<Mutex<Vec<ManagedListener>>>,
     /// The same listeners, for readers that must not wait for a command.
     pub(super) all: RwLock<Vec<Arc<Listener>>>,
     /// The counts of removed listeners, so that the totals never fall.
     pub(super) removed_opened: AtomicU64,
-    pub(super) removed_undescribed: AtomicU64,
+    pub(super) removed_fd_refusals: AtomicU64,
     services: Lock<Vec<Arc<Service>>>,
     pub(super) clients: Arc<dyn Clients>,
     pub(super) tickets: Tickets,
     tasks: TaskTracker,
-    ending: CancellationToken,
+    shutdown: CancellationToken,
     /// The errors of the last reload, besides those in the [`TlsFiles`] of listeners.
     pub(super) failures: Lock<Vec<String>>,
-    saved: Option<Arc<Lock<SavedLists>>>,
+    saved_crls: Option<Arc<Lock<SavedCrls>>>,
 }
 
-pub(super) struct Managed {
+pub(super) struct ManagedListener {
     pub(super) listener: Arc<Listener>,
     /// As in the configuration, where the port may be 0.
     pub(super) configured: config::Listener,
-    pub(super) socket: Socket,
+    pub(super) socket: SocketState,
 }
 
-pub(super) enum Socket {
+pub(super) enum SocketState {
     Bound(Bound),
     Listening {
         /// Weak, because the accepting task must close the socket on its own thread.
         socket: Weak<Listening>,
         stop: CancellationToken,
         /// Reports the end of the task, when the address is free again.
-        is_over: oneshot::Receiver<()>,
+        task_done: oneshot::Receiver<()>,
     },
     Closed,
 }
@@ -79,7 +79,7 @@ impl Listeners {
     #[must_use]
     pub fn problems(config: &config::Listeners) -> Vec<BindError> {
         let tickets = Tickets::default();
-        config.0.values().filter_map(|listener| loaded(listener, &tickets, None).err()).collect()
+        config.0.values().filter_map(|listener| load_tls(listener, &tickets, None).err()).collect()
     }
 
     /// Binds all addresses and reads all certificates. Nothing listens before [`Self::open`].
@@ -87,19 +87,19 @@ impl Listeners {
     /// # Errors
     /// Returns the first unavailable address or unusable file, with its key.
     pub fn bind(config: &config::Listeners, clients: Arc<dyn Clients>, tickets: Tickets) -> Result<Self, BindError> {
-        let all = config.0.values().map(|listener| managed(listener, &tickets)).collect::<Result<Vec<_>, _>>()?;
+        let all = config.0.values().map(|listener| bind_listener(listener, &tickets)).collect::<Result<Vec<_>, _>>()?;
         Ok(Self {
             all: RwLock::new(all.iter().map(|managed| managed.listener.clone()).collect()),
             managed: Arc::new(Mutex::new(all)),
             removed_opened: AtomicU64::new(0),
-            removed_undescribed: AtomicU64::new(0),
+            removed_fd_refusals: AtomicU64::new(0),
             services: Lock::default(),
             clients,
             tickets,
             tasks: TaskTracker::new(),
-            ending: CancellationToken::new(),
+            shutdown: CancellationToken::new(),
             failures: Lock::default(),
-            saved: None,
+            saved_crls: None,
         })
     }
 
@@ -124,7 +124,7 @@ impl Listeners {
     /// Connections closed since the start for lack of file descriptors.
     pub fn undescribed(&self) -> u64 {
         let all = self.all.read();
-        let of_removed = self.removed_undescribed.load(Ordering::Relaxed);
+        let of_removed = self.removed_fd_refusals.load(Ordering::Relaxed);
         all.iter().map(|listener| listener.undescribed()).sum::<u64>() + of_removed
     }
 
@@ -134,9 +134,9 @@ impl Listeners {
     /// A socket cannot listen, because another process has started listening on its address.
     pub async fn open(self: &Arc<Self>) -> Result<(), BindError> {
         for managed in self.managed.lock().await.iter_mut() {
-            self.listen(managed).map_err(|error| refused(&managed.listener.config, &error))?;
+            self.listen(managed).map_err(|error| bind_error(&managed.listener.config, &error))?;
         }
-        let (this, ending) = (self.clone(), self.ending.clone());
+        let (this, ending) = (self.clone(), self.shutdown.clone());
         self.tasks.spawn(brokerd_base::boxed(async move {
             while tokio::time::timeout(POLL_INTERVAL, ending.cancelled()).await.is_err() {
                 this.reload_changed().await;
@@ -147,28 +147,28 @@ impl Listeners {
     }
 
     pub async fn close(&self) {
-        self.ending.cancel();
+        self.shutdown.cancel();
         for managed in self.managed.lock().await.iter_mut() {
-            hang_up(&mut managed.socket).await;
+            close_socket(&mut managed.socket).await;
             managed.listener.set_state(State::Drained);
         }
         self.tasks.close();
         self.tasks.wait().await;
     }
 
-    pub(super) fn listen(&self, managed: &mut Managed) -> io::Result<()> {
+    pub(super) fn listen(&self, managed: &mut ManagedListener) -> io::Result<()> {
         let config = &managed.listener.config;
-        let bound = match std::mem::replace(&mut managed.socket, Socket::Closed) {
-            Socket::Bound(bound) => bound,
-            _ => bind(&key(config), &config.bind)?.0,
+        let bound = match std::mem::replace(&mut managed.socket, SocketState::Closed) {
+            SocketState::Bound(bound) => bound,
+            _ => bind(&bind_key(config), &config.bind)?.0,
         };
         managed.socket = self.accept(managed.listener.clone(), bound.listen(config.backlog)?);
         Ok(())
     }
 
     /// Starts the task that accepts the connections of a socket.
-    pub(super) fn accept(&self, listener: Arc<Listener>, listening: Listening) -> Socket {
-        let (stop, clients, listening) = (self.ending.child_token(), self.clients.clone(), Arc::new(listening));
+    pub(super) fn accept(&self, listener: Arc<Listener>, listening: Listening) -> SocketState {
+        let (stop, clients, listening) = (self.shutdown.child_token(), self.clients.clone(), Arc::new(listening));
         listener.set_state(State::Running);
         let (stopped, (over, is_over), socket) = (stop.clone(), oneshot::channel(), Arc::downgrade(&listening));
         self.clients.run(brokerd_base::boxed(async move {
@@ -180,13 +180,13 @@ impl Listeners {
             drop(listening);
             let _ = over.send(()); // unblocks `hang_up`
         }));
-        Socket::Listening { socket, stop, is_over }
+        SocketState::Listening { socket, stop, task_done: is_over }
     }
 
     pub async fn start(&self, id: &str) -> Result<(), ControlError> {
         let mut all = self.managed.lock().await;
         let managed = find(&mut all, id)?;
-        if matches!(managed.socket, Socket::Listening { .. }) {
+        if matches!(managed.socket, SocketState::Listening { .. }) {
             return Err(ControlError::AlreadyStarted);
         }
         self.listen(managed).map_err(ControlError::Bind)
@@ -199,7 +199,7 @@ impl Listeners {
     pub async fn drain(&self, id: &str) -> Result<(), ControlError> {
         let mut all = self.managed.lock().await;
         let managed = find(&mut all, id)?;
-        if !hang_up(&mut managed.socket).await {
+        if !close_socket(&mut managed.socket).await {
             return Err(ControlError::NotStarted);
         }
         managed.listener.set_state(State::Drained);
@@ -214,11 +214,11 @@ impl Listeners {
     pub async fn stop(&self, id: &str) -> Result<(), ControlError> {
         let mut all = self.managed.lock().await;
         let managed = find(&mut all, id)?;
-        if !hang_up(&mut managed.socket).await && managed.listener.state() == State::Stopped {
+        if !close_socket(&mut managed.socket).await && managed.listener.state() == State::Stopped {
             return Err(ControlError::NotStarted);
         }
         managed.listener.set_state(State::Stopped);
-        managed.listener.cut_off();
+        managed.listener.disconnect_all();
         self.clients.send_cut_off_away().await;
         Ok(())
     }
@@ -234,13 +234,13 @@ impl Listeners {
     /// directory. Blocks on the disk.
     #[must_use]
     pub fn with_data_dir(self, data_dir: &Path) -> Self {
-        let saved = SavedLists::new(data_dir);
+        let saved = SavedCrls::new(data_dir);
         for listener in self.iter() {
             let Some(former) = saved.read(&listener) else { continue };
-            listener.take_certificate(loaded(&listener.config, &self.tickets, Some(&former)).ok().flatten());
+            listener.replace_tls(load_tls(&listener.config, &self.tickets, Some(&former)).ok().flatten());
         }
         saved.write(self.iter());
-        Self { saved: Some(Arc::new(Lock::new(saved))), ..self }
+        Self { saved_crls: Some(Arc::new(Lock::new(saved))), ..self }
     }
 
     /// Reloads all certificates and revocation lists. Existing connections stay, unless they are revoked. An unusable
@@ -253,34 +253,34 @@ impl Listeners {
         let mut failures = Vec::new();
         // This may block the thread for a disk access, which is rare and short.
         for listener in self.iter() {
-            let new = loaded(&listener.config, &self.tickets, listener.contents().as_ref());
-            failures.extend(new.map(|new| listener.take_certificate(new)).err().map(|error| error.to_string()));
+            let new = load_tls(&listener.config, &self.tickets, listener.tls_files().as_ref());
+            failures.extend(new.map(|new| listener.replace_tls(new)).err().map(|error| error.to_string()));
         }
         for service in self.services() {
-            failures.extend(service.reread().map(|new| service.take(new)).err());
+            failures.extend(service.reread().map(|new| service.activate(new)).err());
         }
         *self.failures.lock() = failures;
         self.apply_revocations().await;
-        if let Some(why) = self.complaint() {
+        if let Some(why) = self.reload_error() {
             return Err(format!("{why} (all other files were reloaded)"));
         }
-        self.warn();
+        self.log_warnings();
         Ok(self.certificates())
     }
 
     /// Explains why changed files were not applied.
-    fn complaint(&self) -> Option<String> {
+    fn reload_error(&self) -> Option<String> {
         let mut all = self.failures.lock().clone();
         for listener in self.iter() {
             let Some(loaded) = &listener.tls else { continue };
-            all.extend(loaded.read().contents.problems().map(|it| wrong(&listener.config, it.clone()).to_string()));
+            all.extend(loaded.read().contents.problems().map(|it| tls_error(&listener.config, it.clone()).to_string()));
         }
         (!all.is_empty()).then(|| all.join("; "))
     }
 
     /// Applies the current revocation lists to open connections, and saves them.
     pub(super) async fn apply_revocations(&self) {
-        let (saved, listeners) = (self.saved.clone(), self.iter());
+        let (saved, listeners) = (self.saved_crls.clone(), self.iter());
         let saving = saved.map(|saved| brokerd_base::blocking(move || saved.lock().write(listeners)));
         self.close_revoked().await;
         if let Some(saving) = saving {
@@ -306,13 +306,13 @@ impl Listeners {
     pub fn troubles(&self) -> Vec<(String, String)> {
         let trouble = |listener: Arc<Listener>| {
             let loaded = listener.tls.as_ref()?.read();
-            let of_certificate = doubtful(&listener.config, &loaded).map(|why| (listener.id(), why));
-            let of_crl = doubtful_crl(&listener.config, &loaded).map(|why| (format!("{}:crl", listener.id()), why));
+            let of_certificate = cert_warning(&listener.config, &loaded).map(|why| (listener.id(), why));
+            let of_crl = crl_warning(&listener.config, &loaded).map(|why| (format!("{}:crl", listener.id()), why));
             Some(of_certificate.into_iter().chain(of_crl))
         };
         let of_services = self.services().into_iter().filter_map(|service| service.trouble());
         let unusable =
-            self.complaint().map(|why| ("files".to_owned(), format!("a changed file is not in force: {why}")));
+            self.reload_error().map(|why| ("files".to_owned(), format!("a changed file is not in force: {why}")));
         self.iter().filter_map(trouble).flatten().chain(of_services).chain(unusable).collect()
     }
 
@@ -321,13 +321,13 @@ impl Listeners {
     pub fn doubts(config: &config::Listeners) -> Vec<String> {
         let tickets = Tickets::default();
         let doubts = |listener| {
-            let loaded = loaded(listener, &tickets, None).ok()??;
-            Some(doubtful(listener, &loaded).into_iter().chain(doubtful_crl(listener, &loaded)))
+            let loaded = load_tls(listener, &tickets, None).ok()??;
+            Some(cert_warning(listener, &loaded).into_iter().chain(crl_warning(listener, &loaded)))
         };
         config.0.values().filter_map(doubts).flatten().collect()
     }
 
-    pub(super) fn warn(&self) {
+    pub(super) fn log_warnings(&self) {
         for (_, trouble) in self.troubles() {
             tracing::warn!("{trouble}");
         }
@@ -336,7 +336,7 @@ impl Listeners {
     pub fn certificates(&self) -> Vec<Certificate> {
         let certificate = |listener: Arc<Listener>| {
             let (file, loaded) = (listener.config.tls.as_ref()?.certificate.clone(), listener.tls.as_ref()?.read());
-            Some(Certificate { listener: listener.id(), file, expires: loaded.expires, trouble: loaded.trouble() })
+            Some(Certificate { listener: listener.id(), file, expires: loaded.expires, trouble: loaded.cert_warning() })
         };
         let of_services = self.services().into_iter().map(|service| service.certificate());
         self.iter().filter_map(certificate).chain(of_services).collect()
@@ -348,73 +348,73 @@ impl Listeners {
             self.failures.lock().clear(); // the previous file was restored
             return;
         }
-        let known = self.complaint();
+        let known = self.reload_error();
         match self.reload_certificates().await {
             Ok(_) => tracing::info!("certificates have changed: using the new ones for new connections"),
-            Err(_) if known == self.complaint() => {}
+            Err(_) if known == self.reload_error() => {}
             Err(why) => tracing::error!(%why, "a changed TLS file cannot be used: keeping its former content"),
         }
     }
 }
 
-fn find<'a>(all: &'a mut [Managed], id: &str) -> Result<&'a mut Managed, ControlError> {
+fn find<'a>(all: &'a mut [ManagedListener], id: &str) -> Result<&'a mut ManagedListener, ControlError> {
     all.iter_mut().find(|managed| managed.listener.id() == id).ok_or(ControlError::NotFound)
 }
 
-pub(super) fn loaded(
+pub(super) fn load_tls(
     config: &config::Listener,
     tickets: &Tickets,
-    former: Option<&Contents>,
-) -> Result<Option<Loaded>, BindError> {
-    let load = |tls| certificate::load(config.kind, tls, tickets, former).map_err(|error| wrong(config, error));
+    former: Option<&TlsFiles>,
+) -> Result<Option<LoadedTls>, BindError> {
+    let load = |tls| certificate::load(config.kind, tls, tickets, former).map_err(|error| tls_error(config, error));
     config.tls.as_ref().map(load).transpose()
 }
 
-fn managed(config: &config::Listener, tickets: &Tickets) -> Result<Managed, BindError> {
-    let tls = loaded(config, tickets, None)?;
-    let (bound, bind) = bind(&key(config), &config.bind).map_err(|error| refused(config, &error))?;
+fn bind_listener(config: &config::Listener, tickets: &Tickets) -> Result<ManagedListener, BindError> {
+    let tls = load_tls(config, tickets, None)?;
+    let (bound, bind) = bind(&bind_key(config), &config.bind).map_err(|error| bind_error(config, &error))?;
     let listener = Arc::new(Listener::new(config::Listener { bind, ..config.clone() }, tls));
-    Ok(Managed { listener, configured: config.clone(), socket: Socket::Bound(bound) })
+    Ok(ManagedListener { listener, configured: config.clone(), socket: SocketState::Bound(bound) })
 }
 
-pub(super) fn key(config: &config::Listener) -> String {
+pub(super) fn bind_key(config: &config::Listener) -> String {
     format!("listeners.{}.{}.bind", config.kind.name(), config.name)
 }
 
-pub(super) fn refused(config: &config::Listener, error: &io::Error) -> BindError {
+pub(super) fn bind_error(config: &config::Listener, error: &io::Error) -> BindError {
     let (kind, name) = (config.kind, config.name.clone());
     let (key, why) = match config.bind {
         config::Bind::Address(listen) => {
-            ("bind", config::unavailable(&key(config), listen.address(), error).to_string())
+            ("bind", config::unavailable(&bind_key(config), listen.address(), error).to_string())
         }
         config::Bind::Path { .. } => ("socket", error.to_string()),
     };
     BindError { kind, name, key, value: config.bind.to_string(), why }
 }
 
-pub(super) fn wrong(config: &config::Listener, (key, path, why): Problem) -> BindError {
+pub(super) fn tls_error(config: &config::Listener, (key, path, why): FileError) -> BindError {
     BindError { kind: config.kind, name: config.name.clone(), key, value: path.display().to_string(), why }
 }
 
-fn doubtful(config: &config::Listener, loaded: &Loaded) -> Option<String> {
+fn cert_warning(config: &config::Listener, loaded: &LoadedTls) -> Option<String> {
     let path = config.tls.as_ref()?.certificate.clone();
-    loaded.trouble().map(|why| wrong(config, ("certificate", path, why)).to_string())
+    loaded.cert_warning().map(|why| tls_error(config, ("certificate", path, why)).to_string())
 }
 
-fn doubtful_crl(config: &config::Listener, loaded: &Loaded) -> Option<String> {
+fn crl_warning(config: &config::Listener, loaded: &LoadedTls) -> Option<String> {
     let path = config.tls.as_ref()?.crl.clone()?;
-    loaded.crl_trouble().map(|why| wrong(config, ("crl", path, why)).to_string())
+    loaded.crl_warning().map(|why| tls_error(config, ("crl", path, why)).to_string())
 }
 
 /// Closes a socket. Returns whether it was listening.
-pub(super) async fn hang_up(socket: &mut Socket) -> bool {
-    match std::mem::replace(socket, Socket::Closed) {
-        Socket::Listening { stop, is_over, .. } => {
+pub(super) async fn close_socket(socket: &mut SocketState) -> bool {
+    match std::mem::replace(socket, SocketState::Closed) {
+        SocketState::Listening { stop, task_done: is_over, .. } => {
             stop.cancel();
             let _ = is_over.await; // returns at once, even if the worker has ended
             true
         }
-        Socket::Bound(_) | Socket::Closed => false,
+        SocketState::Bound(_) | SocketState::Closed => false,
     }
 }
 
@@ -425,13 +425,13 @@ mod tests {
 
     use super::*;
 
-    fn issue(directory: &Path) {
+    fn write_certificate(directory: &Path) {
         let made = rcgen::generate_simple_self_signed(vec!["localhost".to_owned()]).unwrap();
         std::fs::write(directory.join("c.pem"), made.cert.pem()).unwrap();
         std::fs::write(directory.join("k.pem"), made.signing_key.serialize_pem()).unwrap();
     }
 
-    fn configured(directory: &Path) -> config::Config {
+    fn tls_config(directory: &Path) -> config::Config {
         let at = directory.display();
         let set = vec![
             "listeners.tls.a.bind=127.0.0.1:0".into(),
@@ -443,11 +443,17 @@ mod tests {
         config::load(&Sources { set, machine, ..Sources::default() }).unwrap()
     }
 
-    struct Nobody;
+    struct NoClients;
 
-    impl Clients for Nobody {
+    impl Clients for NoClients {
         fn run(&self, _: std::pin::Pin<Box<dyn Future<Output = ()> + Send>>) {}
-        fn accept(&self, _: crate::transport::StdSocket, _: super::super::Connected, _: Option<super::super::Place>) {}
+        fn accept(
+            &self,
+            _: crate::transport::StdSocket,
+            _: super::super::Connected,
+            _: Option<super::super::HandshakePermit>,
+        ) {
+        }
         fn send_cut_off_away(&self) -> std::pin::Pin<Box<dyn Future<Output = ()> + Send + '_>> {
             Box::pin(std::future::ready(()))
         }
@@ -463,15 +469,15 @@ mod tests {
         params.not_after = rcgen::date_time_ymd(2001, 1, 1);
         std::fs::write(directory.path().join("c.pem"), params.self_signed(&key).unwrap().pem()).unwrap();
         std::fs::write(directory.path().join("k.pem"), key.serialize_pem()).unwrap();
-        let config = configured(directory.path());
+        let config = tls_config(directory.path());
         let wanted = format!("`listeners.tls.a.certificate` = `{}/c.pem`: ", directory.path().display());
         let is_told = |what: &str| what.starts_with(&wanted) && what.contains("days ago, and clients refuse it");
         let doubts = Listeners::doubts(&config.listeners);
         assert!(matches!(&doubts[..], [one] if is_told(one)), "{doubts:?}");
-        let listeners = Listeners::bind(&config.listeners, Arc::new(Nobody), Tickets::default()).unwrap();
+        let listeners = Listeners::bind(&config.listeners, Arc::new(NoClients), Tickets::default()).unwrap();
         let troubles = listeners.troubles();
         assert!(matches!(&troubles[..], [(id, what)] if id == "tls:a" && is_told(what)), "{troubles:?}");
-        issue(directory.path());
+        write_certificate(directory.path());
         listeners.reload_certificates().await.unwrap();
         assert_eq!(listeners.troubles(), []);
     }
@@ -479,25 +485,25 @@ mod tests {
     #[tokio::test]
     async fn changed_certificates_are_reloaded() {
         let directory = tempfile::tempdir().unwrap();
-        issue(directory.path());
-        let config = configured(directory.path());
-        let listeners = Listeners::bind(&config.listeners, Arc::new(Nobody), Tickets::default()).unwrap();
+        write_certificate(directory.path());
+        let config = tls_config(directory.path());
+        let listeners = Listeners::bind(&config.listeners, Arc::new(NoClients), Tickets::default()).unwrap();
         let served = || listeners.iter().find_map(|listener| listener.tls()).unwrap();
         let first = served();
         listeners.reload_changed().await;
         assert!(Arc::ptr_eq(&first, &served()), "nothing changed");
-        issue(directory.path());
+        write_certificate(directory.path());
         listeners.reload_changed().await;
         let second = served();
         assert!(!Arc::ptr_eq(&first, &second), "the new certificate is not served");
         let ticket = first.ticketer.encrypt(b"session").unwrap();
         assert!(second.ticketer.decrypt(&ticket).is_some(), "clients cannot go on with their tickets");
-        let certified = || listeners.iter().find_map(|listener| listener.contents()).unwrap().certified;
+        let certified = || listeners.iter().find_map(|listener| listener.tls_files()).unwrap().certified;
         let good = certified();
         std::fs::write(directory.path().join("c.pem"), "nothing").unwrap();
         listeners.reload_changed().await;
         assert!(Arc::ptr_eq(&good, &certified()), "a broken file took the certificate away");
         assert!(matches!(&listeners.troubles()[..], [(_, what)] if what.contains("c.pem")), "it needs an alarm");
-        assert!(listeners.complaint().is_some_and(|why| why.contains("listeners.tls.a.certificate")));
+        assert!(listeners.reload_error().is_some_and(|why| why.contains("listeners.tls.a.certificate")));
     }
 }

@@ -15,26 +15,27 @@ use crate::transport;
 const DAY: i64 = 86_400;
 /// Automatic renewal usually happens when a third of the lifetime is left. If less than a sixth is left, it has failed.
 /// For certificates valid for years, the warning comes two weeks before expiry.
-const PART: i64 = 6;
-const SOON: i64 = 14 * DAY;
+const LIFETIME_DIVISOR: i64 = 6;
+const WARN_BEFORE: i64 = 14 * DAY;
 
 /// Why clients refuse a chain, now or soon, with the remedy. Ignores the root, because clients use their own copy.
-pub(super) fn trouble(chain: &[CertificateDer<'_>], now: i64) -> Option<String> {
+pub(super) fn cert_warning(chain: &[CertificateDer<'_>], now: i64) -> Option<String> {
     let all = chain.iter().filter_map(|it| Facts::of(it)).enumerate();
     let matter = all.filter(|(at, it)| *at == 0 || it.issuer != it.subject);
-    let judged = matter.filter_map(|(at, it)| judge(&it, now).or_else(|| unfit(&it, at == 0)));
-    judged.chain(misfit(chain, now)).min_by_key(|(order, _)| *order).map(|(_, what)| what)
+    let judged = matter.filter_map(|(at, it)| check_validity(&it, now).or_else(|| check_usage(&it, at == 0)));
+    judged.chain(check_chain(chain, now)).min_by_key(|(order, _)| *order).map(|(_, what)| what)
 }
 
 /// Reports an expired revocation list. The list stays active, because a late CA must not lock out all clients.
-pub(super) fn crl_trouble(revocations: &Revocations, now: i64) -> Option<String> {
+pub(super) fn crl_warning(revocations: &Revocations, now: i64) -> Option<String> {
     let (next_update, name) = revocations.next_update().filter(|(at, _)| *at < now)?;
-    let what = format!("the revocation list of `{name}` expired {} ago", span(now.saturating_sub(next_update)));
+    let what =
+        format!("the revocation list of `{name}` expired {} ago", format_duration(now.saturating_sub(next_update)));
     Some(format!("{what}, and may lack later revocations: replace it with a new list from that CA"))
 }
 
 /// Problems with the key, signature or purpose, in the same words as for client certificates.
-fn unfit(it: &Facts<'_>, is_own: bool) -> Option<(i64, String)> {
+fn check_usage(it: &Facts<'_>, is_own: bool) -> Option<(i64, String)> {
     let name = it.name();
     if is_own && !it.is_for(Purpose::Server) {
         let why = "is not for servers (extendedKeyUsage lacks serverAuth), and clients refuse it";
@@ -50,7 +51,7 @@ fn unfit(it: &Facts<'_>, is_own: bool) -> Option<(i64, String)> {
 }
 
 /// Problems between the certificates of a chain: wrong signatures, or names that a CA may not certify.
-fn misfit(chain: &[CertificateDer<'_>], now: i64) -> Option<(i64, String)> {
+fn check_chain(chain: &[CertificateDer<'_>], now: i64) -> Option<(i64, String)> {
     let (own, above) = chain.split_first()?;
     let mut roots = RootCertStore::empty();
     roots.add(above.last()?.clone().into_owned()).ok()?;
@@ -65,7 +66,7 @@ fn misfit(chain: &[CertificateDer<'_>], now: i64) -> Option<(i64, String)> {
         CertificateError::BadSignature => "is signed with another key than that of the certificate above it",
         // OpenSSL creates server certificates with CA:true by default, and accepts them.
         CertificateError::Other(other) if other.to_string() != "CaUsedAsEndEntity" => {
-            transport::fault(&other.to_string())?
+            transport::explain_webpki(&other.to_string())?
         }
         _ => return None,
     };
@@ -74,21 +75,21 @@ fn misfit(chain: &[CertificateDer<'_>], now: i64) -> Option<(i64, String)> {
 }
 
 /// Returns a problem with its rank. The lowest rank is reported.
-fn judge(it: &Facts<'_>, now: i64) -> Option<(i64, String)> {
+fn check_validity(it: &Facts<'_>, now: i64) -> Option<(i64, String)> {
     let (begin, end) = (*it.in_force.start(), *it.in_force.end());
     let (name, left) = (it.name(), end.saturating_sub(now));
     let renew = "put a new one in the file, which is read again within a minute";
     if left < 0 {
-        let ago = span(-left);
+        let ago = format_duration(-left);
         return Some((0, format!("the certificate of `{name}` expired {ago} ago, and clients refuse it: {renew}")));
     }
     if begin > now {
-        let wait = span(begin - now);
+        let wait = format_duration(begin - now);
         let what = format!("the certificate of `{name}` is not valid for another {wait}, and clients refuse it");
         return Some((1, format!("{what}: check the clocks of this machine and of the issuer")));
     }
-    if left < SOON.min(end.saturating_sub(begin) / PART) {
-        return Some((2, format!("the certificate of `{name}` expires in {}: {renew}", span(left))));
+    if left < WARN_BEFORE.min(end.saturating_sub(begin) / LIFETIME_DIVISOR) {
+        return Some((2, format!("the certificate of `{name}` expires in {}: {renew}", format_duration(left))));
     }
     (it.version < 3).then(|| {
         let what = format!("the certificate of `{name}` is of version 1, which many clients refuse");
@@ -97,7 +98,7 @@ fn judge(it: &Facts<'_>, now: i64) -> Option<(i64, String)> {
     })
 }
 
-fn span(seconds: i64) -> String {
+fn format_duration(seconds: i64) -> String {
     match seconds {
         0..7_200 => format!("{} min", seconds / 60),
         7_200..172_800 => format!("{} hours", seconds / 3_600),
@@ -125,7 +126,7 @@ mod tests {
     }
 
     #[test]
-    fn unfit_server_certificate_is_told_of() {
+    fn unsuitable_server_certificate_is_reported() {
         let directory = tempfile::tempdir().unwrap();
         let script = r"
         new='-newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes'
@@ -155,7 +156,7 @@ mod tests {
             (["small", "ca"], Some("`small` has a key of RSA with 1024 bits")),
             (["names", "middle"], Some("`small` has a name that its CA may not certify")),
         ] {
-            let said = trouble(&chain.map(read).concat(), now);
+            let said = cert_warning(&chain.map(read).concat(), now);
             assert_eq!(said.is_some(), wanted.is_some(), "{chain:?}: {said:?}");
             assert!(said.is_none_or(|said| said.contains(wanted.unwrap())), "{chain:?}");
         }
@@ -173,7 +174,7 @@ mod tests {
             (10, 16, 14, None), // some certificates are valid for six days only
             (10, 100, 103, Some("expired 3 days ago, and clients refuse it")),
         ] {
-            let said = trouble(&chain(begin, end), today * DAY);
+            let said = cert_warning(&chain(begin, end), today * DAY);
             let is_right = match (&said, wanted) {
                 (Some(said), Some(wanted)) => said.contains(wanted),
                 (None, None) => true,

@@ -4,16 +4,16 @@
 mod accept;
 mod bind;
 mod certificate;
-mod contents;
 mod control;
 mod expiry;
-mod full;
-mod inside;
+mod in_process;
 mod rate;
+mod refusal_log;
 mod reload;
 mod resumption;
-mod saved_lists;
+mod saved_crls;
 mod service;
+mod tls_files;
 mod verifier;
 
 use std::net::{IpAddr, SocketAddr};
@@ -30,10 +30,10 @@ use tokio_util::sync::CancellationToken;
 pub use self::bind::BindError;
 pub use self::certificate::Certificate;
 pub use self::control::{ControlError, Listeners};
-pub use self::rate::{Pace, Pause, Sent};
+pub use self::rate::{ClientBuckets, Pause, RateLimiter};
 pub use self::reload::{NewListeners, Rebound};
 pub use self::service::Service;
-use crate::transport::{Pages, StdSocket, Transport};
+use crate::transport::{Origins, StdSocket, Transport};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(u8)]
@@ -61,29 +61,29 @@ impl State {
 pub struct Listener {
     /// As configured, but with the real port instead of port 0.
     pub config: config::Listener,
-    tls: Option<RwLock<certificate::Loaded>>,
+    tls: Option<RwLock<certificate::LoadedTls>>,
     /// Limits how many steps of TLS handshakes are computed at once.
     handshakes: Option<Arc<Semaphore>>,
-    pace: Option<Pace>,
-    is_of_bridges: bool,
-    activity: Arc<Activity>,
+    rate_limit: Option<RateLimiter>,
+    is_for_bridges: bool,
+    shared: Arc<SharedState>,
 }
 
 /// What a listener shares with its successors.
 #[derive(Debug, Default)]
-struct Activity {
+struct SharedState {
     /// The latest successor, if there is one.
     latest: Mutex<Weak<Listener>>,
     state: AtomicU8,
     /// How often the listener's clients were disconnected. A connection with an older value must close.
-    cut: AtomicU32,
+    stop_count: AtomicU32,
     /// Cancelled when the current clients must disconnect.
-    cutting: Mutex<CancellationToken>,
+    stop_token: Mutex<CancellationToken>,
     connections: AtomicUsize,
     accepted: AtomicU64,
     delayed: AtomicU64,
     refused: AtomicU64,
-    undescribed: AtomicU64,
+    fd_refusals: AtomicU64,
 }
 
 impl Listener {
@@ -92,28 +92,28 @@ impl Listener {
         revocations.is_some_and(|it| it.revokes(chain.iter().map(AsRef::as_ref)))
     }
 
-    fn new(config: config::Listener, tls: Option<certificate::Loaded>) -> Self {
+    fn new(config: config::Listener, tls: Option<certificate::LoadedTls>) -> Self {
         let handshakes = config.tls.as_ref().map(|tls| Arc::new(Semaphore::new(tls.max_handshakes)));
         Self {
-            pace: Pace::new(&config),
+            rate_limit: RateLimiter::new(&config),
             config,
             tls: tls.map(RwLock::new),
             handshakes,
-            is_of_bridges: false,
-            activity: Arc::default(),
+            is_for_bridges: false,
+            shared: Arc::default(),
         }
     }
 
     /// Creates a listener that takes over the state, the counters and the clients of this one.
-    fn succeed(&self, config: config::Listener, tls: Option<certificate::Loaded>) -> Arc<Self> {
-        let successor = Arc::new(Self { activity: self.activity.clone(), ..Self::new(config, tls) });
-        *self.activity.latest.lock() = Arc::downgrade(&successor);
+    fn create_successor(&self, config: config::Listener, tls: Option<certificate::LoadedTls>) -> Arc<Self> {
+        let successor = Arc::new(Self { shared: self.shared.clone(), ..Self::new(config, tls) });
+        *self.shared.latest.lock() = Arc::downgrade(&successor);
         successor
     }
 
     /// This listener with its current configuration.
     fn latest(self: &Arc<Self>) -> Arc<Self> {
-        self.activity.latest.lock().upgrade().unwrap_or_else(|| self.clone())
+        self.shared.latest.lock().upgrade().unwrap_or_else(|| self.clone())
     }
 
     /// For example `tcp:default`.
@@ -129,44 +129,44 @@ impl Listener {
         }
     }
     pub fn state(&self) -> State {
-        match self.activity.state.load(Ordering::Relaxed) {
+        match self.shared.state.load(Ordering::Relaxed) {
             0 => State::Stopped,
             1 => State::Running,
             _ => State::Drained,
         }
     }
     fn set_state(&self, state: State) {
-        self.activity.state.store(state as u8, Ordering::Relaxed);
+        self.shared.state.store(state as u8, Ordering::Relaxed);
     }
     /// Current connections, including those before CONNECT.
     pub fn connections(&self) -> usize {
-        self.activity.connections.load(Ordering::Relaxed)
+        self.shared.connections.load(Ordering::Relaxed)
     }
     pub fn accepted(&self) -> u64 {
-        self.activity.accepted.load(Ordering::Relaxed)
+        self.shared.accepted.load(Ordering::Relaxed)
     }
     /// Accepted connections that first waited in the backlog, due to `max_connect_rate` or busy TLS handshakes.
     pub fn delayed(&self) -> u64 {
-        self.activity.delayed.load(Ordering::Relaxed)
+        self.shared.delayed.load(Ordering::Relaxed)
     }
     /// Connections closed since the start due to `max_connections`.
     pub fn refused(&self) -> u64 {
-        self.activity.refused.load(Ordering::Relaxed)
+        self.shared.refused.load(Ordering::Relaxed)
     }
     /// Connections closed since the start for lack of file descriptors.
     pub fn undescribed(&self) -> u64 {
-        self.activity.undescribed.load(Ordering::Relaxed)
+        self.shared.fd_refusals.load(Ordering::Relaxed)
     }
     fn opened(&self) -> u64 {
         self.accepted() + self.refused() + self.undescribed()
     }
-    fn contents(&self) -> Option<contents::Contents> {
+    fn tls_files(&self) -> Option<tls_files::TlsFiles> {
         self.tls.as_ref().map(|loaded| loaded.read().contents.clone())
     }
     fn crl(&self) -> Option<&std::path::Path> {
         self.config.tls.as_ref()?.crl.as_deref()
     }
-    fn take_certificate(&self, new: Option<certificate::Loaded>) {
+    fn replace_tls(&self, new: Option<certificate::LoadedTls>) {
         if let Some((tls, new)) = self.tls.as_ref().zip(new) {
             *tls.write() = new;
         }
@@ -182,26 +182,26 @@ impl Listener {
     /// The allowed origins. A loopback listener that admits anonymous clients is protected only by its address. Any web
     /// page in a local browser could bypass that, so remote origins are refused.
     #[must_use]
-    pub fn pages(&self, has_users: bool) -> Pages<'_> {
+    pub fn pages(&self, has_users: bool) -> Origins<'_> {
         let config = &self.config;
         match &config.origins[..] {
-            [] if config.is_open() || has_users && !config.allow_anonymous => Pages::All,
-            [] => Pages::Near,
-            origins => Pages::Of(origins),
+            [] if config.is_open() || has_users && !config.allow_anonymous => Origins::All,
+            [] => Origins::Near,
+            origins => Origins::Of(origins),
         }
     }
     /// Whether its clients are the bridges of this broker. They need no login.
     #[must_use]
     pub const fn is_of_bridges(&self) -> bool {
-        self.is_of_bridges
+        self.is_for_bridges
     }
     #[must_use]
     pub const fn max_packet_size(&self) -> Option<u32> {
         self.config.max_packet_size
     }
     #[must_use]
-    pub const fn pace(&self) -> Option<&Pace> {
-        self.pace.as_ref()
+    pub const fn pace(&self) -> Option<&RateLimiter> {
+        self.rate_limit.as_ref()
     }
     /// The client's address for logs: `IP:port`, or `unix` for a local client without an address.
     pub(crate) fn peername(&self, peer: SocketAddr) -> String {
@@ -223,7 +223,7 @@ impl Listener {
         }
     }
     /// Waits for a permit to compute one step of a TLS handshake, if there is TLS. Also returns whether it had to wait.
-    pub async fn place(&self) -> (Option<Place>, bool) {
+    pub async fn place(&self) -> (Option<HandshakePermit>, bool) {
         let Some(places) = &self.handshakes else { return (None, false) };
         match places.clone().try_acquire_owned() {
             Ok(place) => (Some(place), false),
@@ -232,13 +232,13 @@ impl Listener {
         }
     }
     /// Marks all current clients for disconnection: [`Connected::is_cut_off`] becomes true for them.
-    fn cut_off(&self) {
-        self.activity.cut.fetch_add(1, Ordering::AcqRel);
-        std::mem::take(&mut *self.activity.cutting.lock()).cancel();
+    fn disconnect_all(&self) {
+        self.shared.stop_count.fetch_add(1, Ordering::AcqRel);
+        std::mem::take(&mut *self.shared.stop_token.lock()).cancel();
     }
 }
 
-pub type Place = OwnedSemaphorePermit;
+pub type HandshakePermit = OwnedSemaphorePermit;
 
 /// Takes accepted connections. The workers implement this trait.
 pub trait Clients: Send + Sync {
@@ -247,7 +247,7 @@ pub trait Clients: Send + Sync {
     fn run(&self, accepting: Pin<Box<dyn Future<Output = ()> + Send>>);
     /// Takes a new non-blocking socket, which belongs to no runtime. Releases `place` after the first read from the
     /// socket. Must not block.
-    fn accept(&self, socket: StdSocket, connected: Connected, place: Option<Place>);
+    fn accept(&self, socket: StdSocket, connected: Connected, place: Option<HandshakePermit>);
     /// Disconnects the clients of stopped listeners (MQTT 5: 0x8B) and publishes their wills.
     fn send_cut_off_away(&self) -> Pin<Box<dyn Future<Output = ()> + Send + '_>>;
     /// Disconnects the clients for which [`Connected::is_revoked`] is true (MQTT 5: 0x87). Returns their number.
@@ -260,14 +260,14 @@ pub struct Connected {
     ip: IpAddr,
     port: u16,
     listener: Arc<Listener>,
-    cut: u32,
+    stop_count: u32,
 }
 
 impl Connected {
     fn new(peer: SocketAddr, listener: Arc<Listener>) -> Self {
-        listener.activity.connections.fetch_add(1, Ordering::Relaxed);
-        let cut = listener.activity.cut.load(Ordering::Acquire);
-        Self { ip: peer.ip(), port: peer.port(), listener, cut }
+        listener.shared.connections.fetch_add(1, Ordering::Relaxed);
+        let cut = listener.shared.stop_count.load(Ordering::Acquire);
+        Self { ip: peer.ip(), port: peer.port(), listener, stop_count: cut }
     }
     /// Adopts the current configuration of the listener, after a reload.
     pub fn follow_reload(&mut self) {
@@ -316,11 +316,11 @@ impl Connected {
     /// Whether the listener was stopped after the client had connected.
     #[must_use]
     pub fn is_cut_off(&self) -> bool {
-        self.listener.activity.cut.load(Ordering::Acquire) != self.cut
+        self.listener.shared.stop_count.load(Ordering::Acquire) != self.stop_count
     }
     #[must_use]
     pub fn cutting(&self) -> CancellationToken {
-        let cutting = self.listener.activity.cutting.lock().clone();
+        let cutting = self.listener.shared.stop_token.lock().clone();
         if !self.is_cut_off() {
             return cutting;
         }
@@ -343,6 +343,6 @@ impl Listeners {
 
 impl Drop for Connected {
     fn drop(&mut self) {
-        self.listener.activity.connections.fetch_sub(1, Ordering::Relaxed);
+        self.listener.shared.connections.fetch_sub(1, Ordering::Relaxed);
     }
 }

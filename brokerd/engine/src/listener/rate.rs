@@ -8,25 +8,25 @@ use brokerd_config::{self as config, Rates};
 
 const SECOND: u64 = 1_000_000_000;
 /// Assumed size of a small message, for limits on messages only.
-const MESSAGE: u64 = 64;
+const MESSAGE_SIZE: u64 = 64;
 /// Minimum bytes per read from a rate-limited client.
-const LEAST_READ: u64 = 512;
+const MIN_READ: u64 = 512;
 
 /// A token bucket, stored as the nanosecond at which it is full again.
-type Full = u64;
+type Bucket = u64;
 
 /// Takes `amount` from the bucket, which may go into debt.
-pub(super) fn taken(full: Full, amount: u64, rate: u64, now: u64) -> Full {
+pub(super) fn consume(full: Bucket, amount: u64, rate: u64, now: u64) -> Bucket {
     full.max(now).saturating_add(amount.saturating_mul(SECOND) / rate)
 }
 
 /// How long the bucket remains in debt.
-pub(super) const fn debt(full: Full, now: u64) -> Duration {
+pub(super) const fn debt(full: Bucket, now: u64) -> Duration {
     Duration::from_nanos(full.saturating_sub(now.saturating_add(SECOND)))
 }
 
 #[derive(Debug, Default)]
-pub struct Sent([Full; 2]);
+pub struct ClientBuckets([Bucket; 2]);
 
 /// How long the worker must not read from a client.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -37,58 +37,63 @@ pub struct Pause {
 }
 
 #[derive(Debug)]
-pub struct Pace {
-    each: Rates,
+pub struct RateLimiter {
+    per_client: Rates,
     total: Rates,
     /// Shared by all clients on all workers: messages and bytes.
-    sent: [AtomicU64; 2],
-    at_once: usize,
+    buckets: [AtomicU64; 2],
+    read_size: usize,
 }
 
-impl Pace {
+impl RateLimiter {
     pub(super) fn new(config: &config::Listener) -> Option<Self> {
-        Self::of(config.each, config.total)
+        Self::from_rates(config.each, config.total)
     }
 
     #[must_use]
     pub fn of_client(each: Rates) -> Option<Self> {
-        Self::of(each, Rates::default())
+        Self::from_rates(each, Rates::default())
     }
 
-    fn of(each: Rates, total: Rates) -> Option<Self> {
+    fn from_rates(each: Rates, total: Rates) -> Option<Self> {
         if (each, total) == Default::default() {
             return None;
         }
         let bytes = |rates: Rates, part: u64| {
-            let of_messages = u64::from(rates.messages).saturating_mul(MESSAGE);
+            let of_messages = u64::from(rates.messages).saturating_mul(MESSAGE_SIZE);
             [of_messages, rates.bytes].into_iter().filter(|rate| *rate > 0).min().map_or(u64::MAX, |rate| rate / part)
         };
         // An eighth of a second for one client. A millisecond of the total rate, because a thousand clients may send at
         // once.
-        let at_once = bytes(each, 8).min(bytes(total, 1000)).max(LEAST_READ);
-        Some(Self { each, total, sent: Default::default(), at_once: usize::try_from(at_once).unwrap_or(usize::MAX) })
+        let at_once = bytes(each, 8).min(bytes(total, 1000)).max(MIN_READ);
+        Some(Self {
+            per_client: each,
+            total,
+            buckets: Default::default(),
+            read_size: usize::try_from(at_once).unwrap_or(usize::MAX),
+        })
     }
 
     /// Bytes to read from a client at a time. They count against its limit afterwards.
     #[must_use]
     pub const fn at_once(&self) -> usize {
-        self.at_once
+        self.read_size
     }
 
     /// Counts data from a client at the time `now`, and returns the resulting pause.
-    pub fn count(&self, sent: &mut Sent, messages: u64, bytes: u64, now: Duration) -> Pause {
+    pub fn count(&self, sent: &mut ClientBuckets, messages: u64, bytes: u64, now: Duration) -> Pause {
         let now = u64::try_from(now.as_nanos()).unwrap_or(u64::MAX);
         let amounts = [messages, bytes];
         let rates = |rates: Rates| [u64::from(rates.messages), rates.bytes];
         let mut pause = Pause::default();
-        for (at, rate) in rates(self.each).into_iter().enumerate().filter(|(_, rate)| *rate > 0) {
-            sent.0[at] = taken(sent.0[at], amounts[at], rate, now);
+        for (at, rate) in rates(self.per_client).into_iter().enumerate().filter(|(_, rate)| *rate > 0) {
+            sent.0[at] = consume(sent.0[at], amounts[at], rate, now);
             pause.own = pause.own.max(debt(sent.0[at], now));
         }
         for (at, rate) in rates(self.total).into_iter().enumerate().filter(|(_, rate)| *rate > 0) {
-            let take = |full| Some(taken(full, amounts[at], rate, now));
-            let before = self.sent[at].fetch_update(Ordering::Relaxed, Ordering::Relaxed, take).unwrap_or_default();
-            pause.total = pause.total.max(debt(taken(before, amounts[at], rate, now), now));
+            let take = |full| Some(consume(full, amounts[at], rate, now));
+            let before = self.buckets[at].fetch_update(Ordering::Relaxed, Ordering::Relaxed, take).unwrap_or_default();
+            pause.total = pause.total.max(debt(consume(before, amounts[at], rate, now), now));
         }
         pause
     }
@@ -105,22 +110,22 @@ mod tests {
         Duration::from_millis(millis)
     }
 
-    fn pace(set: &[&str]) -> Option<Pace> {
+    fn limiter(set: &[&str]) -> Option<RateLimiter> {
         let set = set.iter().map(|key| format!("listeners.tcp.default.{key}")).chain(["node.data_dir=/d".into()]);
         let machine = Machine { host_name: "n1".into(), root: false };
         let config = config::load(&Sources { set: set.collect(), machine, ..Sources::default() }).unwrap();
-        Pace::new(config.listeners.iter().next().unwrap().1)
+        RateLimiter::new(config.listeners.iter().next().unwrap().1)
     }
 
     #[test]
-    fn without_a_rate_there_is_nothing_to_count() {
-        assert!(pace(&[]).is_none());
+    fn no_limiter_without_rates() {
+        assert!(limiter(&[]).is_none());
     }
 
     #[test]
     fn rate_limit_delays_the_excess() {
-        let pace = pace(&["messages_rate=10", "bytes_rate=1000"]).unwrap();
-        let (mut sent, mut other) = (Sent::default(), Sent::default());
+        let pace = limiter(&["messages_rate=10", "bytes_rate=1000"]).unwrap();
+        let (mut sent, mut other) = (ClientBuckets::default(), ClientBuckets::default());
         assert_eq!(pace.count(&mut sent, 10, 100, ms(0)), Pause::default());
         assert_eq!(pace.count(&mut sent, 5, 100, ms(0)).own, ms(500), "five over ten a second");
         assert_eq!(pace.count(&mut sent, 0, 1800, ms(500)).own, ms(800), "800 over a thousand");
@@ -130,18 +135,18 @@ mod tests {
     }
 
     #[test]
-    fn all_clients_share_what_the_listener_takes() {
-        let pace = pace(&["total_messages_rate=100"]).unwrap();
-        let (mut one, mut other) = (Sent::default(), Sent::default());
+    fn clients_share_the_total_rate() {
+        let pace = limiter(&["total_messages_rate=100"]).unwrap();
+        let (mut one, mut other) = (ClientBuckets::default(), ClientBuckets::default());
         assert_eq!(pace.count(&mut one, 100, 9, ms(0)), Pause::default());
         assert_eq!(pace.count(&mut other, 50, 9, ms(0)), Pause { own: ms(0), total: ms(500) });
         assert_eq!(pace.count(&mut one, 0, 9, ms(1000)), Pause::default());
     }
 
     #[test]
-    fn who_may_send_little_is_read_in_small_pieces() {
-        assert_eq!(pace(&["messages_rate=10"]).unwrap().at_once(), 512);
-        assert_eq!(pace(&["bytes_rate=80KB"]).unwrap().at_once(), 10_000);
-        assert_eq!(pace(&["bytes_rate=80KB", "total_bytes_rate=1MB"]).unwrap().at_once(), 1_000);
+    fn low_rate_gives_small_reads() {
+        assert_eq!(limiter(&["messages_rate=10"]).unwrap().at_once(), 512);
+        assert_eq!(limiter(&["bytes_rate=80KB"]).unwrap().at_once(), 10_000);
+        assert_eq!(limiter(&["bytes_rate=80KB", "total_bytes_rate=1MB"]).unwrap().at_once(), 1_000);
     }
 }

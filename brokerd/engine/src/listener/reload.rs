@@ -9,16 +9,16 @@ use brokerd_config::{self as config, Bind};
 use tokio::sync::OwnedMutexGuard;
 
 use super::bind::{BindError, Listening, bind};
-use super::certificate::Loaded;
-use super::control::{Managed, Socket, hang_up, key, loaded, refused, wrong};
+use super::certificate::LoadedTls;
+use super::control::{ManagedListener, SocketState, bind_error, bind_key, close_socket, load_tls, tls_error};
 use super::{Listener, Listeners, Service, State};
 
 /// Checked listeners with their certificates and sockets. Other commands for listeners wait until this is dropped.
 pub struct NewListeners {
     listeners: Arc<Listeners>,
-    old: OwnedMutexGuard<Vec<Managed>>,
-    new: Vec<Planned>,
-    services: Vec<(Arc<Service>, Loaded)>,
+    old: OwnedMutexGuard<Vec<ManagedListener>>,
+    new: Vec<PlannedListener>,
+    services: Vec<(Arc<Service>, LoadedTls)>,
 }
 
 /// A reload after the new addresses are bound and the removed ones are closed.
@@ -28,9 +28,9 @@ pub struct Rebound {
     closed: Vec<String>,
 }
 
-struct Planned {
+struct PlannedListener {
     config: config::Listener,
-    tls: Option<Loaded>,
+    tls: Option<LoadedTls>,
     address: Address,
 }
 
@@ -51,8 +51,8 @@ impl Listeners {
     pub async fn prepare(self: &Arc<Self>, config: &config::Listeners) -> Result<NewListeners, String> {
         let old = self.managed.clone().lock_owned().await;
         let plan = |listener: &config::Listener| {
-            let address = address(listener, &old, config).map_err(|error| refused(listener, &error))?;
-            Ok(Planned { config: listener.clone(), tls: self.reread(listener)?, address })
+            let address = plan_address(listener, &old, config).map_err(|error| bind_error(listener, &error))?;
+            Ok(PlannedListener { config: listener.clone(), tls: self.reread(listener)?, address })
         };
         let new = config.0.values().map(plan).collect::<Result<_, BindError>>().map_err(|error| error.to_string())?;
         let reread = |service: Arc<Service>| service.reread().map(|loaded| (service, loaded));
@@ -61,24 +61,24 @@ impl Listeners {
     }
 
     /// An unusable file is an error, because the node would not start with it.
-    fn reread(&self, new: &config::Listener) -> Result<Option<Loaded>, BindError> {
+    fn reread(&self, new: &config::Listener) -> Result<Option<LoadedTls>, BindError> {
         // A renamed or added listener continues the revocation lists of one with the same file.
         let crl = new.tls.as_ref().and_then(|tls| tls.crl.as_deref());
         let with_lists = || self.iter().filter(|old| old.crl().is_some());
         let former = with_lists().find(|old| is_same_listener(&old.config, new));
-        let former = former.or_else(|| with_lists().find(|old| old.crl() == crl)).and_then(|old| old.contents());
-        let tls = loaded(new, &self.tickets, former.as_ref())?;
+        let former = former.or_else(|| with_lists().find(|old| old.crl() == crl)).and_then(|old| old.tls_files());
+        let tls = load_tls(new, &self.tickets, former.as_ref())?;
         let unusable = tls.as_ref().and_then(|tls| tls.contents.unusable.first().cloned());
-        unusable.map_or(Ok(tls), |problem| Err(wrong(new, problem)))
+        unusable.map_or(Ok(tls), |problem| Err(tls_error(new, problem)))
     }
 }
 
-fn address(new: &config::Listener, old: &[Managed], all: &config::Listeners) -> io::Result<Address> {
+fn plan_address(new: &config::Listener, old: &[ManagedListener], all: &config::Listeners) -> io::Result<Address> {
     if old.iter().any(|old| keeps_socket(&old.configured, new)) {
         return Ok(Address::Same);
     }
-    let frees_it = |old: &Managed| {
-        matches!(old.socket, Socket::Listening { .. })
+    let frees_it = |old: &ManagedListener| {
+        matches!(old.socket, SocketState::Listening { .. })
             && may_collide(&old.listener.config.bind, &new.bind)
             && !all.0.values().any(|any| keeps_socket(&old.configured, any))
     };
@@ -92,7 +92,7 @@ fn address(new: &config::Listener, old: &[Managed], all: &config::Listeners) -> 
 
 /// Listens at once, because the kernel reports some conflicts only then. Early clients wait in the backlog.
 fn listen(config: &config::Listener) -> io::Result<Address> {
-    let (bound, address) = bind(&key(config), &config.bind)?;
+    let (bound, address) = bind(&bind_key(config), &config.bind)?;
     Ok(Address::Bound(bound.listen(config.backlog)?, address))
 }
 
@@ -119,7 +119,8 @@ fn may_collide(a: &Bind, b: &Bind) -> bool {
 impl NewListeners {
     /// Names the CRL files that are older than the active CRLs.
     pub fn warnings(&self) -> impl Iterator<Item = String> {
-        let warning = |it: &Planned| Some(wrong(&it.config, it.tls.as_ref()?.contents.outdated.clone()?).to_string());
+        let warning =
+            |it: &PlannedListener| Some(tls_error(&it.config, it.tls.as_ref()?.contents.outdated.clone()?).to_string());
         self.new.iter().filter_map(warning)
     }
 
@@ -146,14 +147,14 @@ impl Rebound {
         for old in old.iter_mut() {
             match new.iter().find(|new| keeps_socket(&old.configured, &new.config)) {
                 Some(new) if new.config != old.configured => {
-                    adjust(old, &new.config).map_err(|error| refused(&new.config, &error))?;
+                    reconfigure(old, &new.config).map_err(|error| bind_error(&new.config, &error))?;
                 }
                 Some(_) => {}
-                None => self.closed.extend(hang_up(&mut old.socket).await.then(|| old.listener.id())),
+                None => self.closed.extend(close_socket(&mut old.socket).await.then(|| old.listener.id())),
             }
         }
         for new in new.iter_mut().filter(|new| matches!(new.address, Address::Occupied)) {
-            new.address = listen(&new.config).map_err(|error| refused(&new.config, &error))?;
+            new.address = listen(&new.config).map_err(|error| bind_error(&new.config, &error))?;
         }
         Ok(())
     }
@@ -163,7 +164,7 @@ impl Rebound {
         drop(new); // frees the addresses
         for old in old.iter_mut() {
             let was_closed = self.closed.contains(&old.listener.id());
-            let restored = if was_closed { listeners.listen(old) } else { adjust(old, &old.configured) };
+            let restored = if was_closed { listeners.listen(old) } else { reconfigure(old, &old.configured) };
             if let Err(error) = restored {
                 tracing::error!(listener = old.listener.id(), %error, "cannot restore a listener after a failed reload");
                 if was_closed {
@@ -178,7 +179,7 @@ impl Rebound {
     /// whether a listener was added.
     pub async fn commit(self) -> bool {
         let NewListeners { listeners, old: mut all, new, services } = self.plan;
-        services.into_iter().for_each(|(service, loaded)| service.take(loaded));
+        services.into_iter().for_each(|(service, loaded)| service.activate(loaded));
         let (mut former, mut has_added) = (std::mem::take(&mut *all), false);
         for planned in new {
             let at = former.iter().position(|old| is_same_listener(&old.configured, &planned.config));
@@ -189,33 +190,37 @@ impl Rebound {
         {
             let mut shown = listeners.all.write(); // held meanwhile, so that no reader counts a listener twice
             *shown = all.iter().map(|managed| managed.listener.clone()).collect();
-            for Managed { listener, .. } in &former {
+            for ManagedListener { listener, .. } in &former {
                 listeners.removed_opened.fetch_add(listener.opened(), Ordering::Relaxed);
-                listeners.removed_undescribed.fetch_add(listener.undescribed(), Ordering::Relaxed);
+                listeners.removed_fd_refusals.fetch_add(listener.undescribed(), Ordering::Relaxed);
             }
         }
-        for Managed { listener, .. } in &former {
+        for ManagedListener { listener, .. } in &former {
             tracing::info!(listener = listener.id(), clients = listener.connections(), "removed a listener");
             listener.set_state(State::Stopped);
-            listener.cut_off();
+            listener.disconnect_all();
         }
         if !former.is_empty() {
             listeners.clients.send_cut_off_away().await;
         }
         listeners.failures.lock().clear();
         listeners.apply_revocations().await;
-        listeners.warn();
+        listeners.log_warnings();
         has_added
     }
 }
 
-fn adjust(managed: &Managed, config: &config::Listener) -> io::Result<()> {
-    let Socket::Listening { socket, .. } = &managed.socket else { return Ok(()) };
-    socket.upgrade().map_or(Ok(()), |socket| socket.adjust(config))
+fn reconfigure(managed: &ManagedListener, config: &config::Listener) -> io::Result<()> {
+    let SocketState::Listening { socket, .. } = &managed.socket else { return Ok(()) };
+    socket.upgrade().map_or(Ok(()), |socket| socket.reconfigure(config))
 }
 
 impl Listeners {
-    fn install(&self, Planned { config: configured, tls, address }: Planned, old: Option<Managed>) -> Managed {
+    fn install(
+        &self,
+        PlannedListener { config: configured, tls, address }: PlannedListener,
+        old: Option<ManagedListener>,
+    ) -> ManagedListener {
         let (listening, bind) = match (address, &old) {
             (Address::Bound(listening, bind), _) => (Some(listening), bind),
             // The port that the kernel has chosen stays.
@@ -227,14 +232,14 @@ impl Listeners {
         let listening = listening.filter(|_| old.as_ref().is_none_or(|old| old.listener.state() == State::Running));
         let (listener, socket) = match old {
             Some(old) if old.configured == configured => {
-                old.listener.take_certificate(tls);
+                old.listener.replace_tls(tls);
                 return old;
             }
-            Some(old) => (old.listener.succeed(config, tls), old.socket),
-            None => (Arc::new(Listener::new(config, tls)), Socket::Closed),
+            Some(old) => (old.listener.create_successor(config, tls), old.socket),
+            None => (Arc::new(Listener::new(config, tls)), SocketState::Closed),
         };
-        let Some(listening) = listening else { return Managed { listener, configured, socket } };
+        let Some(listening) = listening else { return ManagedListener { listener, configured, socket } };
         tracing::info!(listener = listener.id(), address = listener.config.bind.in_full(), "opened a listener");
-        Managed { socket: self.accept(listener.clone(), listening), listener, configured }
+        ManagedListener { socket: self.accept(listener.clone(), listening), listener, configured }
     }
 }

@@ -8,13 +8,13 @@ use files::pem::{Facts, Revocations};
 use rustls::server::ProducesTickets;
 
 #[derive(Debug)]
-pub(super) struct WhileInForce {
+pub(super) struct ValidatingTicketer {
     pub(super) tickets: Arc<dyn ProducesTickets>,
     pub(super) revocations: Arc<Revocations>,
     pub(super) needs_certificate: bool,
 }
 
-impl ProducesTickets for WhileInForce {
+impl ProducesTickets for ValidatingTicketer {
     fn enabled(&self) -> bool {
         self.tickets.enabled()
     }
@@ -59,9 +59,9 @@ mod tests {
     use super::*;
 
     #[derive(Debug)]
-    struct LongAgo;
+    struct PastClock;
 
-    impl TimeProvider for LongAgo {
+    impl TimeProvider for PastClock {
         fn current_time(&self) -> Option<UnixTime> {
             Some(UnixTime::since_unix_epoch(std::time::Duration::from_secs(951_868_800)))
         }
@@ -78,7 +78,7 @@ mod tests {
         certificate
     }
 
-    fn shake(client: &Arc<ClientConfig>, server: &Arc<ServerConfig>) -> HandshakeKind {
+    fn handshake(client: &Arc<ClientConfig>, server: &Arc<ServerConfig>) -> HandshakeKind {
         let mut client = ClientConnection::new(client.clone(), "localhost".try_into().unwrap()).unwrap();
         let mut server = ServerConnection::new(server.clone()).unwrap();
         while client.wants_write() || server.wants_write() {
@@ -121,7 +121,7 @@ mod tests {
                 max_handshakes: 1,
             };
             let mut server = (*certificate::load(Kind::Tls, &tls, &Tickets::default(), None).unwrap().config).clone();
-            server.time_provider = Arc::new(LongAgo); // it accepts certificates that have expired by today
+            server.time_provider = Arc::new(PastClock); // it accepts certificates that have expired by today
             let server = Arc::new(server);
             for version in [&rustls::version::TLS12, &rustls::version::TLS13] {
                 let provider = Arc::new(rustls::crypto::ring::default_provider());
@@ -130,8 +130,8 @@ mod tests {
                 let own = files::pem::certified(certificates, &at("client.key")).unwrap();
                 let builder = builder.with_root_certificates(roots.clone());
                 let client = Arc::new(builder.with_client_cert_resolver(Arc::new(SingleCertAndKey::from(own))));
-                assert_eq!(shake(&client, &server), HandshakeKind::Full);
-                assert_eq!(shake(&client, &server), then, "{version:?}, until {last_year}");
+                assert_eq!(handshake(&client, &server), HandshakeKind::Full);
+                assert_eq!(handshake(&client, &server), then, "{version:?}, until {last_year}");
             }
         }
     }

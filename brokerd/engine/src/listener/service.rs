@@ -7,14 +7,14 @@ use brokerd_config as config;
 use parking_lot::RwLock;
 use rustls::ServerConfig;
 
-use super::certificate::{self, Certificate, Loaded};
+use super::certificate::{self, Certificate, LoadedTls};
 
 #[derive(Debug)]
 pub struct Service {
     name: &'static str,
     files: [PathBuf; 2],
     protocols: &'static [&'static [u8]],
-    loaded: RwLock<Loaded>,
+    loaded: RwLock<LoadedTls>,
 }
 
 impl Service {
@@ -47,11 +47,11 @@ impl Service {
     }
 
     /// Reads the files again. Only [`Self::activate`] puts them to use.
-    pub(super) fn reread(&self) -> Result<Loaded, String> {
+    pub(super) fn reread(&self) -> Result<LoadedTls, String> {
         read(self.name, &self.files, self.protocols)
     }
 
-    pub(super) fn take(&self, loaded: Loaded) {
+    pub(super) fn activate(&self, loaded: LoadedTls) {
         *self.loaded.write() = loaded;
     }
 
@@ -61,24 +61,24 @@ impl Service {
 
     pub(super) fn certificate(&self) -> Certificate {
         let loaded = self.loaded.read();
-        let (expires, trouble) = (loaded.expires, loaded.trouble());
+        let (expires, trouble) = (loaded.expires, loaded.cert_warning());
         Certificate { listener: self.name.to_owned(), file: self.files[0].clone(), expires, trouble }
     }
 
     #[must_use]
     pub fn trouble(&self) -> Option<(String, String)> {
-        let why = self.loaded.read().trouble()?;
-        Some((self.name.to_owned(), format!("{}: {why}", shown(self.name, "cert_file", &self.files[0]))))
+        let why = self.loaded.read().cert_warning()?;
+        Some((self.name.to_owned(), format!("{}: {why}", format_setting(self.name, "cert_file", &self.files[0]))))
     }
 }
 
-fn shown(name: &str, key: &str, file: &std::path::Path) -> String {
+fn format_setting(name: &str, key: &str, file: &std::path::Path) -> String {
     format!("`{name}.tls.{key}` = `{}`", brokerd_config::printable(&file.to_string_lossy()))
 }
 
-fn read(name: &str, [certificate, key]: &[PathBuf; 2], protocols: &[&[u8]]) -> Result<Loaded, String> {
-    certificate::of_service(certificate, key, protocols).map_err(|(of_key, file, why)| {
+fn read(name: &str, [certificate, key]: &[PathBuf; 2], protocols: &[&[u8]]) -> Result<LoadedTls, String> {
+    certificate::load_for_service(certificate, key, protocols).map_err(|(of_key, file, why)| {
         let of_key = if of_key == "key" { "key_file" } else { "cert_file" };
-        format!("{}: {why}", shown(name, of_key, &file))
+        format!("{}: {why}", format_setting(name, of_key, &file))
     })
 }

@@ -10,11 +10,11 @@ use rustls::{CertificateError, DigitallySignedStruct, DistinguishedName, Error, 
 
 /// TLS 1.3 clients send no certificate with an algorithm that the server does not request. Requesting these two makes
 /// such certificates visible, so that the log can explain the refusal.
-const ALSO_ASKED_FOR: [SignatureScheme; 2] = [SignatureScheme::ECDSA_NISTP521_SHA512, SignatureScheme::ED448];
+const EXTRA_SCHEMES: [SignatureScheme; 2] = [SignatureScheme::ECDSA_NISTP521_SHA512, SignatureScheme::ED448];
 
 /// Delegates to webpki, and replaces its missing or misleading error messages.
 #[derive(Debug)]
-pub(super) struct Explaining {
+pub(super) struct ExplainingVerifier {
     pub(super) inner: Arc<dyn ClientCertVerifier>,
     pub(super) authorities: Vec<CertificateDer<'static>>,
     pub(super) revocations: Arc<Revocations>,
@@ -23,15 +23,15 @@ pub(super) struct Explaining {
 /// Continues a message after the words `its certificate`.
 #[derive(Debug, thiserror::Error)]
 #[error("{0}")]
-struct Unfit(String);
+struct RejectReason(String);
 
-impl From<Unfit> for Error {
-    fn from(unfit: Unfit) -> Self {
+impl From<RejectReason> for Error {
+    fn from(unfit: RejectReason) -> Self {
         CertificateError::Other(OtherError(Arc::new(unfit))).into()
     }
 }
 
-impl Explaining {
+impl ExplainingVerifier {
     /// Explains the error, and names the CA if its certificate is at fault.
     fn explain(&self, error: Error, own: &CertificateDer<'_>, others: &[CertificateDer<'_>], now: UnixTime) -> Error {
         let Error::InvalidCertificate(why) = &error else { return error };
@@ -39,26 +39,28 @@ impl Explaining {
         let path = pem::path(own, &known);
         let fault = match why {
             CertificateError::ExpiredContext { .. } | CertificateError::NotValidYetContext { .. } => {
-                out_of_time(&path, i64::try_from(now.as_secs()).unwrap_or(i64::MAX))
+                explain_ca_validity(&path, i64::try_from(now.as_secs()).unwrap_or(i64::MAX))
             }
             CertificateError::BadSignature
             | CertificateError::UnsupportedSignatureAlgorithmContext { .. }
-            | CertificateError::UnsupportedSignatureAlgorithmForPublicKeyContext { .. } => Some(badly_signed(&path)),
+            | CertificateError::UnsupportedSignatureAlgorithmForPublicKeyContext { .. } => {
+                Some(explain_signature(&path))
+            }
             _ => None,
         };
-        fault.map_or(error, |why| Unfit(why).into())
+        fault.map_or(error, |why| RejectReason(why).into())
     }
 }
 
 /// Finds a CA outside its validity period. webpki's error already covers the client's own certificate.
-fn out_of_time(path: &[Facts<'_>], now: i64) -> Option<String> {
+fn explain_ca_validity(path: &[Facts<'_>], now: i64) -> Option<String> {
     let (own, above) = path.split_first()?;
     let it = above.iter().find(|it| own.in_force.contains(&now) && !it.in_force.contains(&now))?;
     let what = if *it.in_force.end() < now { "has expired" } else { "is not valid yet" };
     Some(format!("is valid, but the certificate of its CA `{}` {what}", it.name()))
 }
 
-fn badly_signed(path: &[Facts<'_>]) -> String {
+fn explain_signature(path: &[Facts<'_>]) -> String {
     for (at, it) in path.iter().enumerate() {
         let whose = if at == 0 { String::new() } else { format!("has a CA, `{}`, which ", it.name()) };
         if let Some(key) = it.unfit_key() {
@@ -73,7 +75,7 @@ fn badly_signed(path: &[Facts<'_>]) -> String {
     format!("was not signed with the key of `{authority}`: if that CA was recreated, update client_ca")
 }
 
-impl ClientCertVerifier for Explaining {
+impl ClientCertVerifier for ExplainingVerifier {
     fn offer_client_auth(&self) -> bool {
         self.inner.offer_client_auth()
     }
@@ -95,7 +97,7 @@ impl ClientCertVerifier for Explaining {
                 return Err(CertificateError::InvalidPurpose.into());
             }
             if let Some(key) = facts.unfit_key() {
-                return Err(Unfit(format!("has a key of {key}: {}", pem::FIT_KEYS)).into());
+                return Err(RejectReason(format!("has a key of {key}: {}", pem::FIT_KEYS)).into());
             }
         }
         let verified = self.inner.verify_client_cert(own, others, now);
@@ -103,7 +105,7 @@ impl ClientCertVerifier for Explaining {
         let chain = || std::iter::once(own).chain(others).map(AsRef::as_ref);
         // Identities, tickets and revocation all depend on our reading of the chain.
         if chain().any(|der| Facts::of(der).is_none()) {
-            return Err(Unfit("or one in its chain cannot be read: issue a new one".into()).into());
+            return Err(RejectReason("or one in its chain cannot be read: issue a new one".into()).into());
         }
         if self.revocations.revokes(chain()) {
             return Err(CertificateError::Revoked.into());
@@ -130,7 +132,7 @@ impl ClientCertVerifier for Explaining {
         let mut schemes = self.inner.supported_verify_schemes();
         // If certificates are optional, a client with an unsupported one may connect without it.
         if self.client_auth_mandatory() {
-            schemes.extend(ALSO_ASKED_FOR);
+            schemes.extend(EXTRA_SCHEMES);
         }
         schemes
     }
@@ -149,7 +151,7 @@ mod tests {
 
     use super::super::certificate;
     use super::*;
-    use crate::transport::epoll::telling;
+    use crate::transport::epoll::with_epoll;
     use crate::transport::{StdSocket, Transport};
 
     /// A certificate `own` signed by `ca`, and variants that the server must refuse.
@@ -169,7 +171,7 @@ mod tests {
     ";
 
     /// Certificates with weak keys, old signatures or faulty CAs, as found on real devices.
-    const OF_THE_FIELD: &str = r"
+    const FAULTY_CERTIFICATES: &str = r"
     sign='openssl x509 -req -CA ca.pem -CAkey ca.key -extfile any.ext'
     request() { openssl req -new -key $1.key -subj /CN=$1 -out $1.csr; }
     openssl genrsa -out rsa.key 1024 && request rsa && $sign -in rsa.csr -days 9 -out rsa.pem
@@ -185,12 +187,12 @@ mod tests {
     openssl x509 -req -CA new-ca.pem -CAkey own.key -in own.csr -days 9 -extfile any.ext -out renewed.pem
     ";
 
-    fn made(directory: &Path, script: &str) {
+    fn run_script(directory: &Path, script: &str) {
         let made = std::process::Command::new("sh").args(["-ec", script]).current_dir(directory).output().unwrap();
         assert!(made.status.success(), "{}", String::from_utf8_lossy(&made.stderr));
     }
 
-    fn requiring(directory: &Path) -> ServerConfig {
+    fn mtls_config(directory: &Path) -> ServerConfig {
         let at = |name: &str| directory.join(name);
         let tls = config::Tls {
             certificate: at("ca.pem"),
@@ -205,7 +207,7 @@ mod tests {
 
     /// The server's result for an OpenSSL client with these arguments, and the number of the alert that the client
     /// received.
-    async fn outcome(
+    async fn handshake(
         config: Arc<ServerConfig>,
         directory: &Path,
         arguments: &[&str],
@@ -234,12 +236,12 @@ mod tests {
 
     #[tokio::test]
     async fn refused_certificate_has_alert_and_log() {
-        telling(async {
+        with_epoll(async {
             let directory = tempfile::tempdir().unwrap();
-            made(directory.path(), CERTIFICATES);
-            let config = Arc::new(requiring(directory.path()));
+            run_script(directory.path(), CERTIFICATES);
+            let config = Arc::new(mtls_config(directory.path()));
             let mut late = (*config).clone();
-            late.time_provider = Arc::new(Later);
+            late.time_provider = Arc::new(FutureClock);
             for version in ["-tls1_2", "-tls1_3"] {
                 for (config, shown, alert, why) in [
                     (config.clone(), "good.pem", None, None),
@@ -254,13 +256,13 @@ mod tests {
                     ),
                     (Arc::new(late.clone()), "good.pem", Some(45), Some("its certificate has expired")),
                 ] {
-                    let (outcome, told) = outcome(config, directory.path(), &[version, "-cert", shown]).await;
+                    let (outcome, told) = handshake(config, directory.path(), &[version, "-cert", shown]).await;
                     assert_eq!(told, alert, "{version} {shown}: {outcome:?}");
                     assert_eq!(outcome.is_ok(), why.is_none(), "{version} {shown}: {outcome:?}");
                     assert!(outcome.err().is_none_or(|said| said.contains(why.unwrap())), "{version} {shown}");
                 }
                 let unsure = [version, "-cert", "good.pem", "-verify_return_error"];
-                let said = outcome(config.clone(), directory.path(), &unsure).await.0.unwrap_err();
+                let said = handshake(config.clone(), directory.path(), &unsure).await.0.unwrap_err();
                 assert!(said.contains("it does not know the CA of the listener's certificate"), "{version}: {said}");
             }
         })
@@ -269,13 +271,13 @@ mod tests {
 
     #[tokio::test]
     async fn refused_certificate_gets_its_real_reason() {
-        telling(async {
+        with_epoll(async {
             let directory = tempfile::tempdir().unwrap();
-            made(directory.path(), CERTIFICATES);
-            made(directory.path(), OF_THE_FIELD);
-            let config = Arc::new(requiring(directory.path()));
-            let mut late = requiring(directory.path());
-            late.time_provider = Arc::new(Later);
+            run_script(directory.path(), CERTIFICATES);
+            run_script(directory.path(), FAULTY_CERTIFICATES);
+            let config = Arc::new(mtls_config(directory.path()));
+            let mut late = mtls_config(directory.path());
+            late.time_provider = Arc::new(FutureClock);
             let late = Arc::new(late);
             for version in ["-tls1_2", "-tls1_3"] {
                 for (config, name, key, why) in [
@@ -289,7 +291,7 @@ mod tests {
                     let file = format!("{name}.pem");
                     let arguments = [version, "-cipher", "ALL:@SECLEVEL=0", "-cert", &file, "-key", key];
                     let with_chain = [&arguments[..], &["-cert_chain", "middle.pem"]].concat();
-                    let said = outcome(config.clone(), directory.path(), &with_chain).await.0.unwrap_err();
+                    let said = handshake(config.clone(), directory.path(), &with_chain).await.0.unwrap_err();
                     assert!(
                         said.contains(&format!("its certificate {why}")) && said.len() < 250,
                         "{version} {name}: {said}"
@@ -301,9 +303,9 @@ mod tests {
     }
 
     #[derive(Debug)]
-    struct Later;
+    struct FutureClock;
 
-    impl rustls::time_provider::TimeProvider for Later {
+    impl rustls::time_provider::TimeProvider for FutureClock {
         fn current_time(&self) -> Option<UnixTime> {
             let now = std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH).unwrap();
             Some(UnixTime::since_unix_epoch(now + std::time::Duration::from_secs(10 * 86_400)))

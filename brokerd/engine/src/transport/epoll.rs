@@ -15,11 +15,11 @@ use parking_lot::Mutex;
 use slab::Slab;
 
 /// Events per poll. The worker handles them before it polls again.
-const AT_ONCE: usize = 256;
+const MAX_EVENTS: usize = 256;
 /// Marks the tokens of sockets with waiting tasks.
-const OF_TASK: usize = 1 << 31;
+const TASK_BIT: usize = 1 << 31;
 /// The token of the waker. No socket uses it.
-const ALARM: Token = Token(u32::MAX as usize);
+const WAKER_TOKEN: Token = Token(u32::MAX as usize);
 
 thread_local! {
     /// This thread's sockets with waiting tasks.
@@ -73,7 +73,7 @@ impl Sockets {
         let epoll = mio::Poll::new()?;
         let registry = epoll.registry().try_clone()?;
         TASKS.set(Some(Tasks { registry, waiting: Slab::new() }));
-        Ok(Self { epoll, events: Events::with_capacity(AT_ONCE) })
+        Ok(Self { epoll, events: Events::with_capacity(MAX_EVENTS) })
     }
 
     pub fn registry(&self) -> io::Result<Registry> {
@@ -81,7 +81,7 @@ impl Sockets {
     }
 
     pub fn waker(&self) -> io::Result<mio::Waker> {
-        mio::Waker::new(self.epoll.registry(), ALARM)
+        mio::Waker::new(self.epoll.registry(), WAKER_TOKEN)
     }
 
     /// Waits until a socket is ready or `patience` has passed, then wakes the tasks of ready sockets.
@@ -91,7 +91,7 @@ impl Sockets {
             assert!(error.kind() == ErrorKind::Interrupted, "a thread that hears of no socket: {error}");
         }
         for event in &self.events {
-            if let Some(place) = of_task(event.token()) {
+            if let Some(place) = task_slot(event.token()) {
                 wake(place, event.into());
             }
         }
@@ -104,14 +104,14 @@ impl Sockets {
 
     /// The ready sockets with a number, from the last [`Self::wait`].
     pub fn ready(&self) -> impl Iterator<Item = (u32, Ready)> {
-        let named = self.events.iter().filter(|event| event.token().0 & OF_TASK == 0);
+        let named = self.events.iter().filter(|event| event.token().0 & TASK_BIT == 0);
         named.filter_map(|event| Some((u32::try_from(event.token().0).ok()?, event.into())))
     }
 }
 
 /// Assigns a number to a socket, by which epoll reports it to the worker. `is_known` means that the socket is already
 /// registered.
-pub(super) fn name(registry: &Registry, socket: RawFd, number: u32, is_known: bool) -> io::Result<()> {
+pub(super) fn assign_number(registry: &Registry, socket: RawFd, number: u32, is_known: bool) -> io::Result<()> {
     let (mut source, token) = (SourceFd(&socket), Token(number as usize));
     if is_known {
         registry.reregister(&mut source, token, Interest::READABLE)
@@ -121,26 +121,26 @@ pub(super) fn name(registry: &Registry, socket: RawFd, number: u32, is_known: bo
 }
 
 /// Also reports the socket when the kernel can take more data.
-pub(super) fn tell_when_writable(registry: &Registry, socket: RawFd, number: u32) -> io::Result<()> {
+pub(super) fn watch_writable(registry: &Registry, socket: RawFd, number: u32) -> io::Result<()> {
     registry.reregister(&mut SourceFd(&socket), Token(number as usize), Interest::READABLE | Interest::WRITABLE)
 }
 
 /// Readiness of a socket for tasks of one thread. The socket is registered only when a task has to wait. Often the
 /// first data arrives together with the connection.
 #[derive(Debug)]
-pub(crate) struct Waits(Arc<Mutex<State>>);
+pub(crate) struct Readiness(Arc<Mutex<State>>);
 
 #[derive(Debug)]
 struct State {
-    place: Option<usize>,
+    slot: Option<usize>,
     is_readable: bool,
     is_writable: bool,
     has_ended: bool,
     task: Option<Waker>,
 }
 
-fn of_task(Token(number): Token) -> Option<usize> {
-    (number & OF_TASK != 0 && number != ALARM.0).then_some(number & !OF_TASK)
+fn task_slot(Token(number): Token) -> Option<usize> {
+    (number & TASK_BIT != 0 && number != WAKER_TOKEN.0).then_some(number & !TASK_BIT)
 }
 
 fn wake(place: usize, ready: Ready) {
@@ -155,37 +155,37 @@ fn wake(place: usize, ready: Ready) {
     task.into_iter().for_each(Waker::wake);
 }
 
-fn of_this_thread<T>(act: impl FnOnce(&mut Tasks) -> io::Result<T>) -> io::Result<T> {
+fn with_tasks<T>(act: impl FnOnce(&mut Tasks) -> io::Result<T>) -> io::Result<T> {
     let none = || io::Error::other("this thread has no sockets");
     let found = TASKS.try_with(|tasks| tasks.borrow_mut().as_mut().map(act));
     found.ok().flatten().unwrap_or_else(|| Err(none())) // fails if the thread is ending
 }
 
-impl Waits {
+impl Readiness {
     /// For an unregistered socket. It counts as ready until a read or write shows otherwise.
     pub(crate) fn new() -> Self {
-        let state = State { place: None, is_readable: true, is_writable: true, has_ended: false, task: None };
+        let state = State { slot: None, is_readable: true, is_writable: true, has_ended: false, task: None };
         Self(Arc::new(Mutex::new(state)))
     }
 
     /// For a socket that the thread has registered by number.
-    pub(super) fn in_place_of_a_number(socket: RawFd) -> io::Result<Self> {
+    pub(super) fn from_numbered(socket: RawFd) -> io::Result<Self> {
         let waits = Self::new();
         waits.register_task(socket, Interest::READABLE, true)?;
         Ok(waits)
     }
 
     pub(super) fn is_known(&self) -> bool {
-        self.0.lock().place.is_some()
+        self.0.lock().slot.is_some()
     }
 
     /// Registers the socket for a task. `is_known` means that the epoll instance already has the socket.
     fn register_task(&self, socket: RawFd, interest: Interest, is_known: bool) -> io::Result<()> {
-        let place = self.0.lock().place;
+        let place = self.0.lock().slot;
         let mut source = SourceFd(&socket);
-        let new = of_this_thread(|tasks| {
+        let new = with_tasks(|tasks| {
             let at = place.unwrap_or_else(|| tasks.waiting.insert(self.0.clone()));
-            let token = Token(OF_TASK | at);
+            let token = Token(TASK_BIT | at);
             let told = if is_known {
                 tasks.registry.reregister(&mut source, token, interest)
             } else {
@@ -196,30 +196,30 @@ impl Waits {
             }
             told.map(|()| at)
         })?;
-        self.0.lock().place = Some(new);
+        self.0.lock().slot = Some(new);
         Ok(())
     }
 
-    pub(super) fn end(self, socket: RawFd) -> io::Result<()> {
+    pub(super) fn deregister(self, socket: RawFd) -> io::Result<()> {
         if self.is_known() {
-            return of_this_thread(|tasks| tasks.registry.deregister(&mut SourceFd(&socket)));
+            return with_tasks(|tasks| tasks.registry.deregister(&mut SourceFd(&socket)));
         }
         Ok(())
     }
 
     /// Records that all data was read. Epoll reports new data, but not the end of the stream again.
-    pub(super) fn note_read(&self) {
+    pub(super) fn mark_drained(&self) {
         let mut state = self.0.lock();
         state.is_readable = state.has_ended;
     }
 
     /// Records that a read would block. An earlier end of stream then belonged to the previous socket in this slot.
-    pub(crate) fn note_empty(&self) {
+    pub(crate) fn clear_readable(&self) {
         let mut state = self.0.lock();
         (state.is_readable, state.has_ended) = (false, false);
     }
 
-    pub(super) fn note_full(&self) {
+    pub(super) fn clear_writable(&self) {
         self.0.lock().is_writable = false;
     }
 
@@ -229,7 +229,7 @@ impl Waits {
             return Poll::Ready(Ok(()));
         }
         state.task = Some(cx.waker().clone());
-        let is_known = state.place.is_some();
+        let is_known = state.slot.is_some();
         drop(state);
         if is_known {
             return Poll::Pending;
@@ -244,18 +244,18 @@ impl Waits {
             return Poll::Ready(Ok(()));
         }
         state.task = Some(cx.waker().clone());
-        let is_known = state.place.is_some();
+        let is_known = state.slot.is_some();
         drop(state);
         let both = Interest::READABLE | Interest::WRITABLE;
         self.register_task(socket, both, is_known).map_or_else(|error| Poll::Ready(Err(error)), |()| Poll::Pending)
     }
 }
 
-impl Drop for Waits {
+impl Drop for Readiness {
     fn drop(&mut self) {
-        let Some(place) = self.0.lock().place else { return };
+        let Some(place) = self.0.lock().slot else { return };
         let is_its = |waiting: &Arc<Mutex<State>>| Arc::ptr_eq(waiting, &self.0);
-        let _ = of_this_thread(|tasks| {
+        let _ = with_tasks(|tasks| {
             Ok(if tasks.waiting.get(place).is_some_and(is_its) { tasks.waiting.try_remove(place) } else { None })
         }); // fails harmlessly if the thread is ending
     }
@@ -263,7 +263,7 @@ impl Drop for Waits {
 
 /// Runs a test without a worker, and polls the sockets of its tasks.
 #[cfg(test)]
-pub(crate) async fn telling<T>(test: impl Future<Output = T>) -> T {
+pub(crate) async fn with_epoll<T>(test: impl Future<Output = T>) -> T {
     let mut sockets = Sockets::new().unwrap_or_else(|error| panic!("{error}"));
     let tell = async {
         loop {

@@ -1,6 +1,6 @@
 //! Entry points for the fuzz targets. Nothing else uses them.
 
-use super::upgrade::{self, Pages};
+use super::upgrade::{self, Origins};
 use super::web_socket::WebSocket;
 
 #[derive(Debug, Default, PartialEq, Eq)]
@@ -41,5 +41,5 @@ pub fn web_socket(bytes: &[u8], cuts: impl Iterator<Item = usize>, most: u64) ->
 /// request is incomplete.
 #[must_use]
 pub fn upgrade(bytes: &[u8], path: &str) -> Option<(Vec<u8>, Option<usize>)> {
-    upgrade::answer(bytes, path, Pages::Near).map(|answer| (answer.bytes, answer.accepted.ok()))
+    upgrade::respond(bytes, path, Origins::Near).map(|answer| (answer.bytes, answer.accepted.ok()))
 }

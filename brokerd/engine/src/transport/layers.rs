@@ -2,7 +2,7 @@
 
 use std::io::{self, ErrorKind};
 
-use super::Taken;
+use super::ReadOutcome;
 use super::socket::Socket;
 use super::tls::Tls;
 use super::web_socket::WebSocket;
@@ -25,41 +25,41 @@ impl Layers {
             || self.web_socket.as_ref().is_some_and(|web_socket| !web_socket.control().is_empty())
     }
 
-    pub(super) fn read(&mut self, socket: &Socket, buffer: &mut [u8]) -> io::Result<Taken> {
+    pub(super) fn read(&mut self, socket: &Socket, buffer: &mut [u8]) -> io::Result<ReadOutcome> {
         let Some(web_socket) = &mut self.web_socket else {
-            return read_below(&mut self.tls, socket, buffer);
+            return read_stream(&mut self.tls, socket, buffer);
         };
         let taken = if !web_socket.unread.is_empty() {
             let count = web_socket.unread.len().min(buffer.len());
             buffer[..count].copy_from_slice(&web_socket.unread[..count]);
             web_socket.unread.drain(..count);
-            Taken::of(count, buffer.len())?
+            ReadOutcome::new(count, buffer.len())?
         } else if web_socket.has_ended {
             return Err(ErrorKind::UnexpectedEof.into());
         } else {
-            read_below(&mut self.tls, socket, buffer)?
+            read_stream(&mut self.tls, socket, buffer)?
         };
         let decoded = web_socket.decode(&mut buffer[..taken.bytes]);
         let _ = self.flush(socket); // a client that no longer reads may still have sent data
         let bytes = decoded.map_err(|broken| io::Error::new(ErrorKind::InvalidData, broken))?;
-        Ok(Taken { bytes, framing: taken.framing + taken.bytes - bytes, ..taken })
+        Ok(ReadOutcome { bytes, framing: taken.framing + taken.bytes - bytes, ..taken })
     }
 
     pub(super) fn write(&mut self, socket: &Socket, bytes: &[u8]) -> io::Result<usize> {
         let Some(web_socket) = &mut self.web_socket else {
-            return write_below(&mut self.tls, socket, &[], bytes);
+            return write_stream(&mut self.tls, socket, &[], bytes);
         };
         if web_socket.has_ended {
             return Err(ErrorKind::BrokenPipe.into()); // nothing may follow a close frame
         }
         while !web_socket.control().is_empty() {
-            let sent = write_below(&mut self.tls, socket, &[], web_socket.control())?;
+            let sent = write_stream(&mut self.tls, socket, &[], web_socket.control())?;
             web_socket.sent_control(sent);
         }
         web_socket.begin_frame(bytes.len());
         loop {
             let payload = &bytes[..bytes.len().min(web_socket.frame_left())];
-            let sent = write_below(&mut self.tls, socket, web_socket.frame_header(), payload)?;
+            let sent = write_stream(&mut self.tls, socket, web_socket.frame_header(), payload)?;
             match web_socket.sent(sent) {
                 0 if !payload.is_empty() => {}
                 count => return Ok(count),
@@ -70,7 +70,7 @@ impl Layers {
     pub(super) fn flush(&mut self, socket: &Socket) -> io::Result<()> {
         if let Some(web_socket) = &mut self.web_socket {
             while !web_socket.control().is_empty() {
-                let sent = write_below(&mut self.tls, socket, &[], web_socket.control())?;
+                let sent = write_stream(&mut self.tls, socket, &[], web_socket.control())?;
                 web_socket.sent_control(sent);
             }
         }
@@ -79,7 +79,7 @@ impl Layers {
 
     pub(super) fn close(&mut self, socket: &Socket) {
         if let Some(web_socket) = &mut self.web_socket {
-            web_socket.say_close(Some(1000));
+            web_socket.queue_close(Some(1000));
         }
         let _ = self.flush(socket);
         if let Some(tls) = &mut self.tls {
@@ -88,14 +88,14 @@ impl Layers {
     }
 }
 
-fn read_below(tls: &mut Option<Box<Tls>>, socket: &Socket, buffer: &mut [u8]) -> io::Result<Taken> {
+fn read_stream(tls: &mut Option<Box<Tls>>, socket: &Socket, buffer: &mut [u8]) -> io::Result<ReadOutcome> {
     match tls {
         Some(tls) => tls.read(socket, buffer),
-        None => Taken::of(socket.try_read(buffer)?, buffer.len()),
+        None => ReadOutcome::new(socket.try_read(buffer)?, buffer.len()),
     }
 }
 
-fn write_below(tls: &mut Option<Box<Tls>>, socket: &Socket, first: &[u8], second: &[u8]) -> io::Result<usize> {
+fn write_stream(tls: &mut Option<Box<Tls>>, socket: &Socket, first: &[u8], second: &[u8]) -> io::Result<usize> {
     match tls {
         Some(tls) => tls.write_two(socket, first, second),
         None if first.is_empty() => socket.try_write(second),

@@ -23,14 +23,14 @@ use parking_lot::Mutex;
 use rustls::ServerConfig;
 use rustls::pki_types::CertificateDer;
 
+pub(crate) use self::epoll::{Readiness, SharedThread};
 pub use self::epoll::{Ready, Sockets};
-pub(crate) use self::epoll::{SharedThread, Waits};
 use self::layers::Layers;
 use self::socket::Socket;
 pub use self::socket::StdSocket;
 use self::tls::Tls;
-pub(crate) use self::tls::fault;
-pub use self::upgrade::{NoUpgrade, Pages};
+pub(crate) use self::tls::explain_webpki;
+pub use self::upgrade::{Origins, RefusedUpgrade};
 use self::web_socket::WebSocket;
 
 /// A connection of the current thread. A plain connection consists of the socket only.
@@ -50,16 +50,16 @@ struct Layered {
 
 /// The result of a read. TLS and WebSocket frames may contain no data for the reader, but still count as traffic.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Taken {
+pub struct ReadOutcome {
     pub bytes: usize,
     pub framing: usize,
     /// Whether the read reached its limit, so that more data may be available.
     pub is_full: bool,
 }
 
-impl Taken {
+impl ReadOutcome {
     /// `room` is the size of the buffer. 0 bytes mean the end of the stream.
-    fn of(bytes: usize, room: usize) -> io::Result<Self> {
+    fn new(bytes: usize, room: usize) -> io::Result<Self> {
         if bytes == 0 {
             Err(ErrorKind::UnexpectedEof.into())
         } else {
@@ -83,7 +83,7 @@ impl std::fmt::Debug for Detached {
 impl Detached {
     /// Moves the connection to the current thread. Never fails: the socket is registered only when a task waits for it.
     pub fn attach(self) -> io::Result<Transport> {
-        let socket = self.socket.awaited();
+        let socket = self.socket.into_async();
         Ok(Transport(match self.layers {
             None => Kind::Plain(socket),
             Some(layers) => Kind::Layered(Box::new(Layered { socket, layers: Mutex::new(*layers) })),
@@ -109,22 +109,22 @@ impl Transport {
 
     /// Gives the socket a number, by which epoll reports it to the worker instead of a task.
     pub fn name(&mut self, registry: &Registry, number: u32) -> io::Result<()> {
-        self.socket_mut().name(registry, number)
+        self.socket_mut().assign_number(registry, number)
     }
 
     /// Reports the connection to its worker once the kernel can take more data.
     pub fn tell_when_writable(&self, registry: &Registry, number: u32) -> io::Result<()> {
-        self.socket().tell_when_writable(registry, number)
+        self.socket().watch_writable(registry, number)
     }
 
     /// Limits unsent data in the kernel, so that slow progress on a large message is visible.
     pub fn hold_little(&self) {
-        self.socket().hold_little();
+        self.socket().limit_unsent();
     }
 
-    /// Reverts [`Self::name`]: tasks can wait for the connection again.
+    /// Reverts [`Self::assign_number`]: tasks can wait for the connection again.
     pub fn unname(&mut self) -> io::Result<()> {
-        self.socket_mut().unname()
+        self.socket_mut().release_number()
     }
 
     pub const fn is_plain(&self) -> bool {
@@ -148,34 +148,34 @@ impl Transport {
     }
 
     pub fn is_handshaking(&self) -> bool {
-        self.of_tls(Tls::is_handshaking).unwrap_or(false)
+        self.with_tls(Tls::is_handshaking).unwrap_or(false)
     }
 
     /// Whether the client has sent any TLS data. A socket may be reported as readable before that.
     pub fn has_begun_handshake(&self) -> bool {
-        self.of_tls(Tls::has_begun).unwrap_or(false)
+        self.with_tls(Tls::has_begun).unwrap_or(false)
     }
 
     pub fn is_resumed(&self) -> bool {
-        self.of_tls(Tls::is_resumed).unwrap_or(false)
+        self.with_tls(Tls::is_resumed).unwrap_or(false)
     }
 
     /// The client's verified certificate, in DER.
     pub fn certificate(&self) -> Option<Box<[u8]>> {
-        self.of_tls(|tls| tls.chain()?.first().map(|own| own.as_ref().into())).flatten()
+        self.with_tls(|tls| tls.chain()?.first().map(|own| own.as_ref().into())).flatten()
     }
 
     /// Whether the client has sent certificates that meet the condition. Its own certificate is the first.
     pub fn has_chain(&self, condition: impl FnOnce(&[CertificateDer<'static>]) -> bool) -> bool {
-        self.of_tls(|tls| tls.chain().is_some_and(condition)).unwrap_or(false)
+        self.with_tls(|tls| tls.chain().is_some_and(condition)).unwrap_or(false)
     }
 
     /// The size of TLS buffers: partial records, unread plaintext and unsent ciphertext.
     pub fn held(&self) -> usize {
-        self.of_tls(Tls::held).unwrap_or(0)
+        self.with_tls(Tls::buffered).unwrap_or(0)
     }
 
-    fn of_tls<T>(&self, ask: impl FnOnce(&Tls) -> T) -> Option<T> {
+    fn with_tls<T>(&self, ask: impl FnOnce(&Tls) -> T) -> Option<T> {
         let Kind::Layered(layered) = &self.0 else { return None };
         layered.layers.lock().tls.as_deref().map(ask)
     }
@@ -199,16 +199,16 @@ impl Transport {
     pub async fn upgraded(
         self,
         path: &str,
-        pages: Pages<'_>,
+        pages: Origins<'_>,
         most: u64,
         mut bytes: Vec<u8>,
-    ) -> Result<Self, Option<NoUpgrade>> {
+    ) -> Result<Self, Option<RefusedUpgrade>> {
         loop {
-            if let Some(answer) = upgrade::answer(&bytes, path, pages) {
+            if let Some(answer) = upgrade::respond(&bytes, path, pages) {
                 self.write_all(&answer.bytes).await.map_err(|_| None)?;
                 let unread = match answer.accepted {
                     Ok(length) => bytes.split_off(length),
-                    Err(why) => return Err(Some(NoUpgrade { transport: self, why })),
+                    Err(why) => return Err(Some(RefusedUpgrade { transport: self, why })),
                 };
                 return Ok(self.layered(|layers| layers.web_socket = Some(WebSocket::new(unread, most))));
             }
@@ -226,9 +226,9 @@ impl Transport {
     ///
     /// # Errors
     /// Returns `WouldBlock` without data, `UnexpectedEof` at the end of the stream, or the connection's error.
-    pub fn try_read(&self, buffer: &mut [u8]) -> io::Result<Taken> {
+    pub fn try_read(&self, buffer: &mut [u8]) -> io::Result<ReadOutcome> {
         match &self.0 {
-            Kind::Plain(socket) => Taken::of(socket.try_read(buffer)?, buffer.len()),
+            Kind::Plain(socket) => ReadOutcome::new(socket.try_read(buffer)?, buffer.len()),
             Kind::Layered(layered) => layered.layers.lock().read(&layered.socket, buffer),
         }
     }
@@ -273,7 +273,7 @@ impl Transport {
 
     /// Shuts down the sending side. The remaining input can still be read.
     pub fn end(&self) {
-        self.socket().end();
+        self.socket().shutdown_write();
     }
 
     /// Ready if the closing socket has more input, or has ended.
@@ -329,12 +329,12 @@ impl Transport {
         self.read_watched(buffer, |_| ()).await
     }
 
-    /// Like [`Self::read`], but calls `note` with [`Self::held`] after each read that brought no data for the reader.
+    /// Like [`Self::read`], but calls `note` with [`Self::buffered`] after each read that brought no data for the reader.
     pub async fn read_watched(&self, buffer: &mut [u8], mut note: impl FnMut(usize)) -> io::Result<usize> {
         loop {
             self.readable().await?;
             match self.try_read(buffer) {
-                Ok(Taken { bytes: 0, .. }) => note(self.held()),
+                Ok(ReadOutcome { bytes: 0, .. }) => note(self.held()),
                 Ok(taken) => return Ok(taken.bytes),
                 Err(error) if error.kind() == ErrorKind::WouldBlock => {}
                 Err(error) if error.kind() == ErrorKind::UnexpectedEof => return Ok(0),

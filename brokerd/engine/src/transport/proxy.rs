@@ -6,9 +6,9 @@
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 
 /// Maximum size of a version 2 header. Leaves ample room for Unix addresses and TLVs.
-const MOST_V2: usize = 4096;
+const MAX_V2_LEN: usize = 4096;
 /// Maximum size of a version 1 header, including CRLF (2.1).
-const MOST_V1: usize = 107;
+const MAX_V1_LEN: usize = 107;
 const PREFIX_V1: &[u8] = b"PROXY ";
 const SIGNATURE_V2: &[u8; 12] = b"\r\n\r\n\0\r\nQUIT\n";
 const HEADER_V2: usize = 16;
@@ -44,9 +44,9 @@ pub fn parse(bytes: &[u8]) -> Result<Option<(usize, Header)>, Malformed> {
 }
 
 fn parse_v1(bytes: &[u8]) -> Result<Option<(usize, Header)>, Malformed> {
-    let seen = &bytes[..bytes.len().min(MOST_V1)];
+    let seen = &bytes[..bytes.len().min(MAX_V1_LEN)];
     let Some(end) = seen.iter().position(|byte| *byte == b'\n') else {
-        return if seen.len() < MOST_V1 { Ok(None) } else { Err(Malformed("no end of line within 107 bytes")) };
+        return if seen.len() < MAX_V1_LEN { Ok(None) } else { Err(Malformed("no end of line within 107 bytes")) };
     };
     let line = seen[..end].strip_suffix(b"\r").ok_or(Malformed("an end of line without CR"))?;
     let line = std::str::from_utf8(line).map_err(|_| Malformed("not text"))?;
@@ -69,14 +69,14 @@ fn parse_v1(bytes: &[u8]) -> Result<Option<(usize, Header)>, Malformed> {
         address(destination).ok_or(Malformed("destination address"))?,
     );
     let (port, _) = (
-        port(source_port).ok_or(Malformed("source port"))?,
-        port(destination_port).ok_or(Malformed("destination port"))?,
+        parse_port(source_port).ok_or(Malformed("source port"))?,
+        parse_port(destination_port).ok_or(Malformed("destination port"))?,
     );
     Ok(Some((end + 1, Header::Client(Some(SocketAddr::new(source, port))))))
 }
 
 /// Accepts 0 to 65535 in decimal, without sign or leading zeros (2.1).
-fn port(text: &str) -> Option<u16> {
+fn parse_port(text: &str) -> Option<u16> {
     let is_plain = text.bytes().all(|byte| byte.is_ascii_digit()) && (text == "0" || !text.starts_with('0'));
     if is_plain { text.parse().ok() } else { None }
 }
@@ -87,7 +87,7 @@ fn parse_v2(bytes: &[u8]) -> Result<Option<(usize, Header)>, Malformed> {
     if version != 0x20 && version != 0x21 {
         return Err(Malformed("unsupported version or command"));
     }
-    if length > MOST_V2 {
+    if length > MAX_V2_LEN {
         return Err(Malformed("longer than 4096 bytes"));
     }
     if bytes.len() < length {
@@ -101,20 +101,20 @@ fn parse_v2(bytes: &[u8]) -> Result<Option<(usize, Header)>, Malformed> {
         0x00 => Header::Client(None), // AF_UNSPEC, like UNKNOWN in version 1
         0x11 => {
             let (addresses, rest) = body.split_first_chunk::<12>().ok_or(Malformed("the addresses are truncated"))?;
-            tlvs(&bytes[..length], rest)?;
+            check_tlvs(&bytes[..length], rest)?;
             let [a, b, c, d, _, _, _, _, high, low, ..] = *addresses;
             let ip = Ipv4Addr::new(a, b, c, d).into();
             Header::Client(Some(SocketAddr::new(ip, u16::from_be_bytes([high, low]))))
         }
         0x21 => {
             let (addresses, rest) = body.split_first_chunk::<36>().ok_or(Malformed("the addresses are truncated"))?;
-            tlvs(&bytes[..length], rest)?;
+            check_tlvs(&bytes[..length], rest)?;
             let (ip, rest) = addresses.split_first_chunk::<16>().ok_or(Malformed("the addresses are truncated"))?;
             let ip = Ipv6Addr::from(*ip).into();
             Header::Client(Some(SocketAddr::new(ip, u16::from_be_bytes([rest[16], rest[17]]))))
         }
         0x31 => {
-            tlvs(&bytes[..length], body.get(216..).ok_or(Malformed("the addresses are truncated"))?)?;
+            check_tlvs(&bytes[..length], body.get(216..).ok_or(Malformed("the addresses are truncated"))?)?;
             Header::Client(None)
         }
         _ => return Err(Malformed("unsupported address family or transport")),
@@ -123,7 +123,7 @@ fn parse_v2(bytes: &[u8]) -> Result<Option<(usize, Header)>, Malformed> {
 }
 
 /// Checks that the TLVs fill the rest of the header exactly. Only the checksum is evaluated (2.2.3).
-fn tlvs(header: &[u8], mut bytes: &[u8]) -> Result<(), Malformed> {
+fn check_tlvs(header: &[u8], mut bytes: &[u8]) -> Result<(), Malformed> {
     while !bytes.is_empty() {
         let (head, rest) = bytes.split_first_chunk::<3>().ok_or(Malformed("a TLV is truncated"))?;
         let length = usize::from(u16::from_be_bytes([head[1], head[2]]));
@@ -137,7 +137,7 @@ fn tlvs(header: &[u8], mut bytes: &[u8]) -> Result<(), Malformed> {
         }
         if head[0] == TLV_SSL {
             let inner = value.get(5..).ok_or(Malformed("the SSL TLV is truncated"))?;
-            if !is_flat(inner) {
+            if !is_tlv_sequence(inner) {
                 return Err(Malformed("a TLV within the SSL TLV is invalid"));
             }
         }
@@ -148,13 +148,13 @@ fn tlvs(header: &[u8], mut bytes: &[u8]) -> Result<(), Malformed> {
 
 /// RFC 4960, appendix B. A table would not pay off for one short header per connection.
 fn crc32c(bytes: impl Iterator<Item = u8>) -> u32 {
-    const REVERSED: u32 = 0x82f6_3b78;
-    let shift = |crc: u32, _| if crc & 1 == 1 { crc >> 1 ^ REVERSED } else { crc >> 1 };
+    const POLYNOMIAL: u32 = 0x82f6_3b78;
+    let shift = |crc: u32, _| if crc & 1 == 1 { crc >> 1 ^ POLYNOMIAL } else { crc >> 1 };
     !bytes.fold(u32::MAX, |crc, byte| (0..8).fold(crc ^ u32::from(byte), shift))
 }
 
 /// Whether the bytes are a valid sequence of TLVs, without looking into them.
-fn is_flat(mut bytes: &[u8]) -> bool {
+fn is_tlv_sequence(mut bytes: &[u8]) -> bool {
     while let Some((head, rest)) = bytes.split_first_chunk::<3>() {
         let Some(rest) = rest.get(usize::from(u16::from_be_bytes([head[1], head[2]]))..) else {
             return false;
@@ -185,7 +185,7 @@ mod tests {
         Header::Client(Some(text.parse().unwrap()))
     }
 
-    fn good() -> Vec<(Vec<u8>, Header)> {
+    fn valid_headers() -> Vec<(Vec<u8>, Header)> {
         let v6: Vec<u8> = [&[0x20, 1, 0xd, 0xb8][..], &[0; 11], &[1], &[0; 16], &[0, 9, 0, 1]].concat();
         let with = |tlv: &[u8]| [&v4()[..], tlv].concat();
         vec![
@@ -208,8 +208,8 @@ mod tests {
     }
 
     #[test]
-    fn proxy_header_is_read_whole() {
-        for (bytes, header) in good() {
+    fn only_complete_header_is_parsed() {
+        for (bytes, header) in valid_headers() {
             assert_eq!(parse(&bytes), Ok(Some((bytes.len(), header))), "{bytes:?}");
             let behind = [&bytes[..], b"\x10\x0c"].concat();
             assert_eq!(parse(&behind), Ok(Some((bytes.len(), header))), "{bytes:?} with more behind it");
@@ -220,7 +220,7 @@ mod tests {
     }
 
     #[test]
-    fn what_the_specification_does_not_know_is_malformed() {
+    fn malformed_headers_are_refused() {
         let with = |tlv: &[u8]| v2(0x21, 0x11, &[&v4()[..], tlv].concat());
         let long = format!("PROXY TCP4 {} 1.2.3.4 1 2\r\n", "1".repeat(100));
         let wrong: Vec<Vec<u8>> = vec![
@@ -274,14 +274,14 @@ mod tests {
         fn proxy_parser_survives_any_bytes(
             which in 0_usize..14, at in 0_usize..64, byte: u8, tail: Vec<u8>
         ) {
-            let mut bytes = good()[which].0.clone();
+            let mut bytes = valid_headers()[which].0.clone();
             let at = at % bytes.len();
             bytes[at] = byte;
             bytes.extend(tail);
             if let Ok(Some((length, _))) = parse(&bytes) {
                 assert!(length <= bytes.len());
             }
-            bytes.resize(MOST_V2, b'x');
+            bytes.resize(MAX_V2_LEN, b'x');
             assert!(parse(&bytes) != Ok(None), "4096 bytes are waited for");
         }
     }

@@ -11,10 +11,10 @@ use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use rustix::io::ioctl_fionread;
 use rustix::net::{Shutdown, shutdown};
 
-use super::epoll::{self, Waits};
+use super::epoll::{self, Readiness};
 
 /// Maximum unsent bytes in the kernel. A slow link needs a minute to send them.
-const UNSENT: u32 = 64 << 10;
+const MAX_UNSENT: u32 = 64 << 10;
 
 /// A socket without tasks: detached, or known to its worker by number.
 #[derive(Debug)]
@@ -35,36 +35,36 @@ impl AsRawFd for StdSocket {
 #[derive(Debug)]
 pub(super) struct Socket {
     socket: StdSocket,
-    waits: Option<Waits>,
+    readiness: Option<Readiness>,
 }
 
 impl StdSocket {
-    pub(super) fn awaited(self) -> Socket {
-        Socket { socket: self, waits: Some(Waits::new()) }
+    pub(super) fn into_async(self) -> Socket {
+        Socket { socket: self, readiness: Some(Readiness::new()) }
     }
 }
 
 impl Socket {
     pub(super) fn deregister(mut self) -> io::Result<StdSocket> {
-        if let Some(waits) = self.waits.take() {
-            waits.end(self.socket.as_raw_fd())?;
+        if let Some(waits) = self.readiness.take() {
+            waits.deregister(self.socket.as_raw_fd())?;
         }
         Ok(self.socket)
     }
 
-    pub(super) fn name(&mut self, registry: &Registry, number: u32) -> io::Result<()> {
-        let is_known = self.waits.as_ref().is_none_or(Waits::is_known);
-        epoll::name(registry, self.socket.as_raw_fd(), number, is_known)?;
-        self.waits = None;
+    pub(super) fn assign_number(&mut self, registry: &Registry, number: u32) -> io::Result<()> {
+        let is_known = self.readiness.as_ref().is_none_or(Readiness::is_known);
+        epoll::assign_number(registry, self.socket.as_raw_fd(), number, is_known)?;
+        self.readiness = None;
         Ok(())
     }
 
-    pub(super) fn tell_when_writable(&self, registry: &Registry, number: u32) -> io::Result<()> {
-        epoll::tell_when_writable(registry, self.socket.as_raw_fd(), number)
+    pub(super) fn watch_writable(&self, registry: &Registry, number: u32) -> io::Result<()> {
+        epoll::watch_writable(registry, self.socket.as_raw_fd(), number)
     }
 
-    pub(super) fn unname(&mut self) -> io::Result<()> {
-        self.waits = Some(Waits::in_place_of_a_number(self.socket.as_raw_fd())?);
+    pub(super) fn release_number(&mut self) -> io::Result<()> {
+        self.readiness = Some(Readiness::from_numbered(self.socket.as_raw_fd())?);
         Ok(())
     }
 
@@ -75,10 +75,10 @@ impl Socket {
             StdSocket::Tcp(socket) => (&*socket).read(buffer),
             StdSocket::Unix(socket) => (&*socket).read(buffer),
         };
-        if let Some(waits) = &self.waits {
+        if let Some(waits) = &self.readiness {
             match &read {
-                Ok(read) if *read > 0 && *read < buffer.len() => waits.note_read(),
-                Err(error) if error.kind() == ErrorKind::WouldBlock => waits.note_empty(),
+                Ok(read) if *read > 0 && *read < buffer.len() => waits.mark_drained(),
+                Err(error) if error.kind() == ErrorKind::WouldBlock => waits.clear_readable(),
                 _ => {}
             }
         }
@@ -104,13 +104,13 @@ impl Socket {
     }
 
     /// Limits unsent data in the kernel. Some systems lack this option and buffer more.
-    pub(super) fn hold_little(&self) {
+    pub(super) fn limit_unsent(&self) {
         if let StdSocket::Tcp(socket) = &self.socket {
-            let _ = socket2::SockRef::from(socket).set_tcp_notsent_lowat(UNSENT);
+            let _ = socket2::SockRef::from(socket).set_tcp_notsent_lowat(MAX_UNSENT);
         }
     }
 
-    pub(super) fn end(&self) {
+    pub(super) fn shutdown_write(&self) {
         let _ = match &self.socket {
             StdSocket::Tcp(socket) => shutdown(socket, Shutdown::Write),
             StdSocket::Unix(socket) => shutdown(socket, Shutdown::Write),
@@ -118,7 +118,7 @@ impl Socket {
     }
 
     pub(super) fn try_write(&self, bytes: &[u8]) -> io::Result<usize> {
-        self.written(match &self.socket {
+        self.record_write(match &self.socket {
             StdSocket::Tcp(socket) => (&*socket).write(bytes),
             StdSocket::Unix(socket) => (&*socket).write(bytes),
         })
@@ -126,26 +126,26 @@ impl Socket {
 
     pub(super) fn try_write_two(&self, first: &[u8], second: &[u8]) -> io::Result<usize> {
         let both = [IoSlice::new(first), IoSlice::new(second)];
-        self.written(match &self.socket {
+        self.record_write(match &self.socket {
             StdSocket::Tcp(socket) => (&*socket).write_vectored(&both),
             StdSocket::Unix(socket) => (&*socket).write_vectored(&both),
         })
     }
 
-    fn written(&self, outcome: io::Result<usize>) -> io::Result<usize> {
-        if let (Err(error), Some(waits)) = (&outcome, &self.waits)
+    fn record_write(&self, outcome: io::Result<usize>) -> io::Result<usize> {
+        if let (Err(error), Some(waits)) = (&outcome, &self.readiness)
             && error.kind() == ErrorKind::WouldBlock
         {
-            waits.note_full();
+            waits.clear_writable();
         }
         outcome
     }
 
     pub(super) fn poll_read_ready(&self, cx: &Context<'_>) -> Poll<io::Result<()>> {
-        self.waits.as_ref().map_or(Poll::Ready(Ok(())), |waits| waits.poll_readable(self.socket.as_raw_fd(), cx))
+        self.readiness.as_ref().map_or(Poll::Ready(Ok(())), |waits| waits.poll_readable(self.socket.as_raw_fd(), cx))
     }
 
     pub(super) fn poll_write_ready(&self, cx: &Context<'_>) -> Poll<io::Result<()>> {
-        self.waits.as_ref().map_or(Poll::Ready(Ok(())), |waits| waits.poll_writable(self.socket.as_raw_fd(), cx))
+        self.readiness.as_ref().map_or(Poll::Ready(Ok(())), |waits| waits.poll_writable(self.socket.as_raw_fd(), cx))
     }
 }

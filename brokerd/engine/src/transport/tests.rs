@@ -10,7 +10,7 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
 
-use super::epoll::telling;
+use super::epoll::with_epoll;
 use super::*;
 
 static CONFIGS: LazyLock<(Arc<ServerConfig>, Arc<ClientConfig>)> = LazyLock::new(|| {
@@ -25,15 +25,15 @@ static CONFIGS: LazyLock<(Arc<ServerConfig>, Arc<ClientConfig>)> = LazyLock::new
     (Arc::new(server), Arc::new(client.with_root_certificates(roots).with_no_client_auth()))
 });
 
-async fn plain() -> (Transport, TcpStream) {
+async fn plain_pair() -> (Transport, TcpStream) {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let client = TcpStream::connect(listener.local_addr().unwrap()).await.unwrap();
     let (server, _) = listener.accept().await.unwrap();
     (Transport::plain(StdSocket::Tcp(server.into_std().unwrap())).unwrap(), client)
 }
 
-async fn secured(config: Arc<ServerConfig>) -> (Transport, TlsStream<TcpStream>) {
-    let (server, client) = plain().await;
+async fn tls_pair(config: Arc<ServerConfig>) -> (Transport, TlsStream<TcpStream>) {
+    let (server, client) = plain_pair().await;
     let server = server.secured(config, Vec::new()).unwrap();
     let shaking = async {
         while server.is_handshaking() {
@@ -46,15 +46,15 @@ async fn secured(config: Arc<ServerConfig>) -> (Transport, TlsStream<TcpStream>)
     (server, client.unwrap())
 }
 
-async fn upgraded() -> (Transport, TcpStream) {
-    let (server, client) = plain().await;
+async fn web_socket_pair() -> (Transport, TcpStream) {
+    let (server, client) = plain_pair().await;
     let request = b"GET /mqtt HTTP/1.1\r\nHost: localhost\r\nUpgrade: websocket\r\nConnection: Upgrade\r\n\
         Sec-WebSocket-Key: dGhlIHNhbXBsZSBub25jZQ==\r\nSec-WebSocket-Version: 13\r\n\
         Sec-WebSocket-Protocol: mqtt\r\n\r\n";
-    (server.upgraded("/mqtt", Pages::Near, 1 << 20, request.to_vec()).await.ok().unwrap(), client)
+    (server.upgraded("/mqtt", Origins::Near, 1 << 20, request.to_vec()).await.ok().unwrap(), client)
 }
 
-async fn heard(server: &Transport) -> Vec<u8> {
+async fn read_to_end(server: &Transport) -> Vec<u8> {
     let (mut said, mut buffer) = (Vec::new(), [0; 4096]);
     loop {
         poll_fn(|cx| server.poll_read_ready(cx)).await.unwrap();
@@ -67,46 +67,46 @@ async fn heard(server: &Transport) -> Vec<u8> {
 }
 
 #[test]
-fn a_plain_connection_is_its_socket_and_one_word() {
+fn plain_transport_adds_one_word() {
     let socket = size_of::<TcpStream>();
     assert!(size_of::<Transport>() <= socket + size_of::<usize>(), "{} for {socket}", size_of::<Transport>());
 }
 
 #[tokio::test]
-async fn last_words_of_closing_client_are_read() {
-    telling(async {
-        let (server, mut client) = secured(CONFIGS.0.clone()).await;
+async fn data_before_close_is_read() {
+    with_epoll(async {
+        let (server, mut client) = tls_pair(CONFIGS.0.clone()).await;
         while server.try_write(&[0; 4096]).is_ok() {}
         assert!(server.wants_write());
         client.write_all(b"bye").await.unwrap();
         drop(client); // unread data turns this into a reset
-        assert_eq!(heard(&server).await, b"bye", "TLS");
+        assert_eq!(read_to_end(&server).await, b"bye", "TLS");
 
-        let (server, mut client) = upgraded().await;
+        let (server, mut client) = web_socket_pair().await;
         client.write_all(b"\x82\x83\0\0\0\0bye\x88\x80\0\0\0\0").await.unwrap();
         drop(client);
-        assert_eq!(heard(&server).await, b"bye", "WebSocket");
+        assert_eq!(read_to_end(&server).await, b"bye", "WebSocket");
     })
     .await;
 }
 
 #[tokio::test]
 async fn empty_frames_are_reported() {
-    telling(async {
-        let (server, mut client) = upgraded().await;
+    with_epoll(async {
+        let (server, mut client) = web_socket_pair().await;
         client.write_all(&b"\x82\x80\0\0\0\0".repeat(10)).await.unwrap();
         server.readable().await.unwrap();
         let read = || server.try_read(&mut [0; 48]).unwrap();
-        assert_eq!(read(), Taken { bytes: 0, framing: 48, is_full: true });
-        assert_eq!(read(), Taken { bytes: 0, framing: 12, is_full: false });
+        assert_eq!(read(), ReadOutcome { bytes: 0, framing: 48, is_full: true });
+        assert_eq!(read(), ReadOutcome { bytes: 0, framing: 12, is_full: false });
     })
     .await;
 }
 
 #[tokio::test]
-async fn little_is_held_of_a_client_that_is_read_a_little_at_a_time() {
-    telling(async {
-        let (server, mut client) = secured(CONFIGS.0.clone()).await;
+async fn small_reads_keep_buffers_small() {
+    with_epoll(async {
+        let (server, mut client) = tls_pair(CONFIGS.0.clone()).await;
         for (size, most) in [(1000, 4096), (16_000, 36_000)] {
             for _ in 0..9 {
                 client.write_all(&vec![7; size]).await.unwrap(); // one record each
@@ -122,8 +122,8 @@ async fn little_is_held_of_a_client_that_is_read_a_little_at_a_time() {
 }
 
 #[tokio::test]
-async fn a_connection_whose_keys_are_used_up_ends_on_both_sides() {
-    telling(async {
+async fn exhausted_keys_close_the_connection() {
+    with_epoll(async {
         let SupportedCipherSuite::Tls12(suite) = TLS_ECDHE_ECDSA_WITH_AES_128_GCM_SHA256 else {
             panic!("not of TLS 1.2")
         };
@@ -134,7 +134,7 @@ async fn a_connection_whose_keys_are_used_up_ends_on_both_sides() {
         let builder =
             ServerConfig::builder_with_provider(provider.into()).with_safe_default_protocol_versions().unwrap();
         let config = builder.with_no_client_auth().with_cert_resolver(CONFIGS.0.cert_resolver.clone());
-        let (server, mut client) = secured(config.into()).await;
+        let (server, mut client) = tls_pair(config.into()).await;
         let written = (0..9).take_while(|_| server.try_write(b"x").is_ok()).count();
         assert!((1..6).contains(&written), "{written} records");
         let mut came = Vec::new();

@@ -1,7 +1,7 @@
 //! The TLS layer of a connection. Holds no buffers while the connection is idle. The listener's configuration selects
 //! the certificate.
 
-mod why;
+mod explain;
 
 use std::cell::RefCell;
 use std::io::{self, ErrorKind};
@@ -12,8 +12,8 @@ use rustls::pki_types::CertificateDer;
 use rustls::server::{ServerConnectionData, UnbufferedServerConnection};
 use rustls::unbuffered::{ConnectionState, EncodeError, EncodeTlsData, UnbufferedStatus, WriteTraffic};
 
-pub(crate) use self::why::fault;
-use super::Taken;
+pub(crate) use self::explain::explain_webpki;
+use super::ReadOutcome;
 use super::socket::Socket;
 
 /// Maximum plaintext to encrypt at a time: four records.
@@ -21,7 +21,7 @@ const CHUNK: usize = 64 * 1024;
 /// An upper bound for the overhead of encrypting them.
 const OVERHEAD: usize = 1024;
 /// Bytes per read during the handshake, when the reader supplies no buffer.
-const HANDSHAKE: usize = 4096;
+const HANDSHAKE_READ_SIZE: usize = 4096;
 /// Maximum size of an incomplete handshake message. rustls accepts 64 KiB, in records of 16 KiB.
 const MAX_PARTIAL: usize = 80 * 1024;
 /// Maximum size of an incomplete record after the handshake: 16 KiB, encryption overhead, and header.
@@ -43,7 +43,7 @@ pub(super) struct Tls {
     /// Ciphertext that the kernel has not taken yet.
     unsent: Vec<u8>,
     /// Whether `partial` holds data from before the first read. The socket may then never become readable.
-    is_fed: bool,
+    has_early_input: bool,
     /// Whether the last read reached its limit. More data may be available, which epoll does not report again.
     is_full: bool,
     /// Whether the client has sent anything.
@@ -63,7 +63,7 @@ impl Tls {
             partial,
             plain: Vec::new(),
             unsent: Vec::new(),
-            is_fed,
+            has_early_input: is_fed,
             is_full: false,
             has_begun: false,
             has_ended: false,
@@ -72,7 +72,7 @@ impl Tls {
     }
 
     pub(super) fn has_input(&self) -> bool {
-        !self.plain.is_empty() || self.is_fed || self.is_full || self.has_ended || self.is_broken
+        !self.plain.is_empty() || self.has_early_input || self.is_full || self.has_ended || self.is_broken
     }
 
     pub(super) fn wants_write(&self) -> bool {
@@ -87,7 +87,7 @@ impl Tls {
         self.has_begun
     }
 
-    pub(super) fn held(&self) -> usize {
+    pub(super) fn buffered(&self) -> usize {
         self.partial.capacity() + self.plain.capacity() + self.unsent.capacity()
     }
 
@@ -120,7 +120,7 @@ impl Tls {
         outcome
     }
 
-    pub(super) fn read(&mut self, socket: &Socket, out: &mut [u8]) -> io::Result<Taken> {
+    pub(super) fn read(&mut self, socket: &Socket, out: &mut [u8]) -> io::Result<ReadOutcome> {
         if !self.plain.is_empty() {
             let count = self.plain.len().min(out.len());
             out[..count].copy_from_slice(&self.plain[..count]);
@@ -128,7 +128,7 @@ impl Tls {
             if self.plain.is_empty() {
                 self.plain = Vec::new();
             }
-            return Taken::of(count, out.len());
+            return ReadOutcome::new(count, out.len());
         }
         if self.has_ended {
             return Err(ErrorKind::UnexpectedEof.into());
@@ -136,25 +136,25 @@ impl Tls {
         if self.is_broken {
             return Err(ErrorKind::InvalidData.into());
         }
-        SCRATCH.with_borrow_mut(|scratch| self.read_by(scratch, socket, out))
+        SCRATCH.with_borrow_mut(|scratch| self.read_with_scratch(scratch, socket, out))
     }
 
     /// How much to read for a buffer of `room` bytes: as much as fits, or the rest of the current record. Reading more
     /// would make a throttled client's plaintext accumulate here without limit.
-    fn at_once(&self, room: usize) -> usize {
+    fn read_size(&self, room: usize) -> usize {
         let record = match self.partial[..] {
             [_, _, _, high, low, ..] => 5 + usize::from(u16::from_be_bytes([high, low])),
             _ => 0,
         };
-        let room = if room == 0 { HANDSHAKE } else { room };
+        let room = if room == 0 { HANDSHAKE_READ_SIZE } else { room };
         room.max(record.saturating_sub(self.partial.len())).min(CHUNK)
     }
 
-    fn read_by(&mut self, scratch: &mut Vec<u8>, socket: &Socket, out: &mut [u8]) -> io::Result<Taken> {
+    fn read_with_scratch(&mut self, scratch: &mut Vec<u8>, socket: &Socket, out: &mut [u8]) -> io::Result<ReadOutcome> {
         let kept = self.partial.len();
         scratch.resize((kept + CHUNK).max(scratch.len()), 0);
         scratch[..kept].copy_from_slice(&self.partial);
-        let most = self.at_once(out.len());
+        let most = self.read_size(out.len());
         let read = socket.try_read(&mut scratch[kept..kept + most]);
         self.is_full = matches!(read, Ok(read) if read == most);
         let read = match read {
@@ -163,10 +163,10 @@ impl Tls {
             Ok(read) => read,
             // The data behind a PROXY header may be a complete ClientHello. The client then sends nothing before the
             // answer.
-            Err(error) if error.kind() == ErrorKind::WouldBlock && self.is_fed => 0,
+            Err(error) if error.kind() == ErrorKind::WouldBlock && self.has_early_input => 0,
             Err(error) => return Err(error),
         };
-        (self.is_fed, self.has_begun) = (false, true);
+        (self.has_early_input, self.has_begun) = (false, true);
         let (used, given, outcome) = self.process(&mut scratch[..kept + read], out);
         self.partial.clear();
         self.partial.extend_from_slice(&scratch[used..kept + read]);
@@ -184,7 +184,7 @@ impl Tls {
         if given == 0 {
             outcome?; // an error after valid data is reported by the next read
         }
-        Ok(Taken {
+        Ok(ReadOutcome {
             bytes: given,
             framing: used.saturating_sub(given + self.plain.len()),
             is_full: self.is_full || !self.plain.is_empty(),
@@ -225,7 +225,7 @@ impl Tls {
                     used += discard;
                     self.is_broken = true;
                     self.take_alert(&mut incoming[used..]);
-                    return (used, given, Err(io::Error::new(why::kind(&error), why::why(&error))));
+                    return (used, given, Err(io::Error::new(explain::error_kind(&error), explain::message(&error))));
                 }
             }
             used += discard;
@@ -273,25 +273,25 @@ impl Tls {
             let mut sent = 0;
             if self.unsent.is_empty() {
                 sent = match socket.try_write(&scratch[..length]) {
-                    Err(error) if !is_passing(&error) => return Err(error),
+                    Err(error) if !is_transient(&error) => return Err(error),
                     written => written.unwrap_or(0),
                 };
             }
             if sent < length {
                 self.unsent.extend_from_slice(&scratch[sent..length]);
-                self.flush(socket).or_else(|error| if is_passing(&error) { Ok(()) } else { Err(error) })?;
+                self.flush(socket).or_else(|error| if is_transient(&error) { Ok(()) } else { Err(error) })?;
             }
             Ok(plain.len())
         })
     }
 
     fn encrypt(&mut self, plain: &[u8], into: &mut [u8]) -> io::Result<usize> {
-        self.writing(|traffic| traffic.encrypt(plain, into).map_err(io::Error::other))
+        self.with_writer(|traffic| traffic.encrypt(plain, into).map_err(io::Error::other))
     }
 
     /// Runs `act` after the handshake. The state machine keeps offsets into its remaining input, so it must always get
     /// exactly that input. With less it panics.
-    fn writing<T>(
+    fn with_writer<T>(
         &mut self,
         act: impl FnOnce(&mut WriteTraffic<'_, ServerConnectionData>) -> io::Result<T>,
     ) -> io::Result<T> {
@@ -321,14 +321,16 @@ impl Tls {
 
     pub(super) fn close(&mut self, socket: &Socket) {
         let mut notify = [0; 64];
-        if let Ok(length) = self.writing(|traffic| traffic.queue_close_notify(&mut notify).map_err(io::Error::other)) {
+        if let Ok(length) =
+            self.with_writer(|traffic| traffic.queue_close_notify(&mut notify).map_err(io::Error::other))
+        {
             self.unsent.extend_from_slice(&notify[..length]);
         }
         let _ = self.flush(socket);
     }
 }
 
-fn is_passing(error: &io::Error) -> bool {
+fn is_transient(error: &io::Error) -> bool {
     matches!(error.kind(), ErrorKind::WouldBlock | ErrorKind::Interrupted)
 }
 

@@ -21,7 +21,7 @@ const VERSION: &str = "13";
 
 /// Allowed origins of web pages. Other clients send no origin and are always allowed.
 #[derive(Clone, Copy, Debug)]
-pub enum Pages<'a> {
+pub enum Origins<'a> {
     All,
     /// Pages from this machine. The request's host name proves nothing: a loaded page can let its name point to this
     /// machine (DNS rebinding).
@@ -30,8 +30,8 @@ pub enum Pages<'a> {
     Of(&'a [String]),
 }
 
-impl Pages<'_> {
-    fn have(self, request: &Request) -> bool {
+impl Origins<'_> {
+    fn allows(self, request: &Request) -> bool {
         let Some(origin) = request.headers().get("Origin") else { return true };
         let host = || {
             let uri: Uri = origin.to_str().ok()?.parse().ok()?;
@@ -53,20 +53,20 @@ fn is_this_machine(host: &str) -> bool {
 }
 
 /// A refused request, already answered.
-pub struct NoUpgrade {
+pub struct RefusedUpgrade {
     /// The caller must close it.
     pub transport: Transport,
     pub why: String,
 }
 
-pub(super) struct Answer {
+pub(super) struct UpgradeResponse {
     pub(super) bytes: Vec<u8>,
     /// The length of the request, behind which the first frame starts, or the reason for the refusal.
     pub(super) accepted: Result<usize, String>,
 }
 
 /// Returns `None` while the request is incomplete.
-pub(super) fn answer(bytes: &[u8], path: &str, pages: Pages<'_>) -> Option<Answer> {
+pub(super) fn respond(bytes: &[u8], path: &str, pages: Origins<'_>) -> Option<UpgradeResponse> {
     let upgraded = match Request::try_parse(bytes) {
         Ok(None) if bytes.len() < MAX_REQUEST => return None,
         Ok(Some((length, request))) if length <= MAX_REQUEST => {
@@ -76,7 +76,7 @@ pub(super) fn answer(bytes: &[u8], path: &str, pages: Pages<'_>) -> Option<Answe
         Err(error) => Err((StatusCode::BAD_REQUEST, format!("{NO_UPGRADE}: {error}"))),
     };
     Some(match upgraded {
-        Ok((length, bytes)) => Answer { bytes, accepted: Ok(length) },
+        Ok((length, bytes)) => UpgradeResponse { bytes, accepted: Ok(length) },
         Err((status, why)) => refusal(status, why),
     })
 }
@@ -85,12 +85,12 @@ pub(super) fn answer(bytes: &[u8], path: &str, pages: Pages<'_>) -> Option<Answe
 const NO_UPGRADE: &str = "expected a WebSocket upgrade for MQTT (a proxy must forward it with HTTP/1.1 and the headers \
                           Upgrade and Connection)";
 
-fn upgrade(mut request: Request, path: &str, pages: Pages<'_>) -> Result<Vec<u8>, (StatusCode, String)> {
+fn upgrade(mut request: Request, path: &str, pages: Origins<'_>) -> Result<Vec<u8>, (StatusCode, String)> {
     let asked = request.uri().path();
     if asked != path && !(asked == "/" && path == DEFAULT_PATH) {
         return Err((StatusCode::NOT_FOUND, format!("MQTT is served at the path `{path}`")));
     }
-    if !pages.have(&request) {
+    if !pages.allows(&request) {
         let origin = request.headers().get("Origin").map(HeaderValue::as_bytes).unwrap_or_default();
         let origin = String::from_utf8_lossy(origin);
         return Err((
@@ -101,7 +101,7 @@ fn upgrade(mut request: Request, path: &str, pages: Pages<'_>) -> Result<Vec<u8>
     // These headers are lists, possibly in several lines. tungstenite reads only the first line, and only the first
     // item of some.
     for (name, token) in [("Connection", "upgrade"), ("Upgrade", "websocket"), ("Sec-WebSocket-Version", VERSION)] {
-        if items(request.headers(), name).any(|item| item.eq_ignore_ascii_case(token)) {
+        if header_values(request.headers(), name).any(|item| item.eq_ignore_ascii_case(token)) {
             request.headers_mut().insert(name, HeaderValue::from_static(token));
         }
     }
@@ -113,7 +113,7 @@ fn upgrade(mut request: Request, path: &str, pages: Pages<'_>) -> Result<Vec<u8>
     let unfit = |error| (StatusCode::BAD_REQUEST, format!("{NO_UPGRADE}: {error}"));
     let mut response = create_response(&request).map_err(unfit)?;
     // Our order of preference decides, not the client's.
-    let is_offered = |ours: &&str| items(request.headers(), "Sec-WebSocket-Protocol").any(|item| item == *ours);
+    let is_offered = |ours: &&str| header_values(request.headers(), "Sec-WebSocket-Protocol").any(|item| item == *ours);
     let protocol = SUBPROTOCOLS.into_iter().find(is_offered).ok_or_else(|| {
         (StatusCode::BAD_REQUEST, "the client does not offer the subprotocol `mqtt` [MQTT-6.0.0-3]".to_owned())
     })?;
@@ -123,12 +123,12 @@ fn upgrade(mut request: Request, path: &str, pages: Pages<'_>) -> Result<Vec<u8>
     Ok(bytes)
 }
 
-fn items<'a>(headers: &'a HeaderMap, name: &str) -> impl Iterator<Item = &'a str> {
+fn header_values<'a>(headers: &'a HeaderMap, name: &str) -> impl Iterator<Item = &'a str> {
     let lines = headers.get_all(name).into_iter().filter_map(|line| line.to_str().ok());
     lines.flat_map(|line| line.split(',')).map(str::trim)
 }
 
-fn refusal(status: StatusCode, why: String) -> Answer {
+fn refusal(status: StatusCode, why: String) -> UpgradeResponse {
     // Tells the client which version to use (RFC 6455, 4.4).
     let offer = if status == StatusCode::UPGRADE_REQUIRED {
         format!("Connection: close, Upgrade\r\nUpgrade: websocket\r\nSec-WebSocket-Version: {VERSION}")
@@ -136,7 +136,7 @@ fn refusal(status: StatusCode, why: String) -> Answer {
         "Connection: close".to_owned()
     };
     let bytes = format!("HTTP/1.1 {status}\r\n{offer}\r\nContent-Length: 0\r\n\r\n").into_bytes();
-    Answer { bytes, accepted: Err(why) }
+    UpgradeResponse { bytes, accepted: Err(why) }
 }
 
 #[cfg(test)]
@@ -144,27 +144,27 @@ mod tests {
     #![allow(clippy::unwrap_used, clippy::expect_used)]
     use super::*;
 
-    const GOOD: &str = "GET /mqtt?a=b HTTP/1.1\r\nHost: x\r\nUpgrade: WebSocket\r\nConnection: keep-alive, Upgrade\r\n\
+    const VALID_REQUEST: &str = "GET /mqtt?a=b HTTP/1.1\r\nHost: x\r\nUpgrade: WebSocket\r\nConnection: keep-alive, Upgrade\r\n\
         Sec-WebSocket-Key: dGhlIHNhbXBsZSBub25jZQ==\r\nSec-WebSocket-Version: 13\r\n\
         Sec-WebSocket-Protocol: other, mqttv3.1, mqtt\r\nSec-WebSocket-Extensions: permessage-deflate\r\n\r\n";
 
     fn status(request: &str) -> String {
-        let answer = answer(request.as_bytes(), "/mqtt", Pages::Near).expect("an answer");
+        let answer = respond(request.as_bytes(), "/mqtt", Origins::Near).expect("an answer");
         let line = answer.bytes.split(|byte| *byte == b'\r').next().unwrap();
         String::from_utf8(line[9..12].to_vec()).unwrap()
     }
 
     #[test]
     fn upgrade_selects_mqtt_without_extensions() {
-        let answer = answer(GOOD.as_bytes(), "/mqtt", Pages::Near).unwrap();
-        assert_eq!(answer.accepted, Ok(GOOD.len()));
+        let answer = respond(VALID_REQUEST.as_bytes(), "/mqtt", Origins::Near).unwrap();
+        assert_eq!(answer.accepted, Ok(VALID_REQUEST.len()));
         let text = String::from_utf8(answer.bytes).unwrap().to_lowercase();
         assert!(text.starts_with("http/1.1 101 ") && text.ends_with("\r\n\r\n"), "{text}");
         assert!(text.contains("sec-websocket-protocol: mqtt\r\n"), "[MQTT-6.0.0-4] {text}");
         assert!(!text.contains("extensions"), "{text}");
-        for cut in 0..GOOD.len() {
+        for cut in 0..VALID_REQUEST.len() {
             assert!(
-                super::answer(&GOOD.as_bytes()[..cut], "/mqtt", Pages::Near).is_none(),
+                super::respond(&VALID_REQUEST.as_bytes()[..cut], "/mqtt", Origins::Near).is_none(),
                 "{cut} bytes are no request"
             );
         }
@@ -187,9 +187,9 @@ mod tests {
             ("/mqtt?a=b", "/?a=b"),
             ("/mqtt?a=b", "http://broker.example/mqtt?token=a%2Fb#x"),
         ] {
-            let request = GOOD.replacen(from, to, 1);
-            assert_ne!(request, GOOD, "{from}");
-            let answer = answer(request.as_bytes(), "/mqtt", Pages::Near).unwrap();
+            let request = VALID_REQUEST.replacen(from, to, 1);
+            assert_ne!(request, VALID_REQUEST, "{from}");
+            let answer = respond(request.as_bytes(), "/mqtt", Origins::Near).unwrap();
             let text = String::from_utf8(answer.bytes).unwrap();
             assert_eq!(answer.accepted, Ok(request.len()), "{to}: {text}");
             assert!(text.to_lowercase().contains("sec-websocket-protocol: mqtt\r\n"), "{to}: {text}");
@@ -197,14 +197,14 @@ mod tests {
     }
 
     #[test]
-    fn a_refusal_says_why_to_who_runs_the_broker() {
+    fn refusal_has_a_reason() {
         for (from, to, why) in [
             ("/mqtt?", "/other?", "MQTT is served at the path `/mqtt`"),
             ("Upgrade: WebSocket\r\n", "", "a proxy must forward it with HTTP/1.1"),
             ("HTTP/1.1", "HTTP/1.0", "a proxy must forward it with HTTP/1.1"),
             ("Sec-WebSocket-Protocol", "X-Protocol", "does not offer the subprotocol `mqtt`"),
         ] {
-            let answer = answer(GOOD.replacen(from, to, 1).as_bytes(), "/mqtt", Pages::Near).unwrap();
+            let answer = respond(VALID_REQUEST.replacen(from, to, 1).as_bytes(), "/mqtt", Origins::Near).unwrap();
             let said = answer.accepted.unwrap_err();
             assert!(said.contains(why), "{said}");
         }
@@ -212,15 +212,15 @@ mod tests {
 
     #[test]
     fn configured_path_excludes_the_root() {
-        let root = GOOD.replacen("/mqtt?", "/?", 1);
-        let answer = answer(root.as_bytes(), "/devices", Pages::Near).unwrap();
+        let root = VALID_REQUEST.replacen("/mqtt?", "/?", 1);
+        let answer = respond(root.as_bytes(), "/devices", Origins::Near).unwrap();
         assert!(answer.bytes.starts_with(b"HTTP/1.1 404"));
     }
 
     #[test]
     fn refused_version_names_the_supported_one() {
-        let request = GOOD.replacen("Version: 13", "Version: 8, 7", 1);
-        let text = String::from_utf8(answer(request.as_bytes(), "/mqtt", Pages::Near).unwrap().bytes).unwrap();
+        let request = VALID_REQUEST.replacen("Version: 13", "Version: 8, 7", 1);
+        let text = String::from_utf8(respond(request.as_bytes(), "/mqtt", Origins::Near).unwrap().bytes).unwrap();
         for line in ["Connection: close, Upgrade", "Upgrade: websocket", "Sec-WebSocket-Version: 13"] {
             assert!(text.lines().any(|it| it == line), "{text}");
         }
@@ -242,7 +242,7 @@ mod tests {
             ("keep-alive, Upgrade", "keep-alive", "400"),
             ("GET ", "\x10\x0c\0\x04MQTT", "400"),
         ] {
-            assert_eq!(status(&GOOD.replacen(from, to, 1)), expected, "{from} as {to}");
+            assert_eq!(status(&VALID_REQUEST.replacen(from, to, 1)), expected, "{from} as {to}");
         }
         let endless = format!("GET /mqtt HTTP/1.1\r\nX: {}", "x".repeat(MAX_REQUEST));
         assert_eq!(status(&endless), "431");
@@ -253,7 +253,7 @@ mod tests {
     #[test]
     fn origin_is_checked_only_for_web_pages() {
         let listed = ["https://App.example".to_owned(), "http://x:80".to_owned()];
-        let (all, any) = (Pages::All, ["*".to_owned()]);
+        let (all, any) = (Origins::All, ["*".to_owned()]);
         for (host, origin, expected) in [
             ("x", None, [true; 4]),
             ("x", Some("https://evil.example"), [true, true, false, false]),
@@ -267,10 +267,11 @@ mod tests {
             ("10.0.0.1", Some("https://app.example"), [true, true, false, true]),
         ] {
             let origin = origin.map(|origin| format!("Origin: {origin}\r\n")).unwrap_or_default();
-            let request = GOOD.replacen("Host: x\r\n", &format!("Host: {host}\r\n{origin}"), 1);
-            for (pages, is_welcome) in [all, Pages::Of(&any), Pages::Near, Pages::Of(&listed)].into_iter().zip(expected)
+            let request = VALID_REQUEST.replacen("Host: x\r\n", &format!("Host: {host}\r\n{origin}"), 1);
+            for (pages, is_welcome) in
+                [all, Origins::Of(&any), Origins::Near, Origins::Of(&listed)].into_iter().zip(expected)
             {
-                let answer = answer(request.as_bytes(), "/mqtt", pages).unwrap();
+                let answer = respond(request.as_bytes(), "/mqtt", pages).unwrap();
                 let status = if is_welcome { "HTTP/1.1 101" } else { "HTTP/1.1 403" };
                 assert!(answer.bytes.starts_with(status.as_bytes()), "{origin} to {host}, {pages:?}");
             }
@@ -279,14 +280,14 @@ mod tests {
 
     proptest::proptest! {
         #[test]
-        fn no_bytes_panic_it_and_none_are_waited_for_without_end(at in 0_usize..300, byte: u8, tail: Vec<u8>) {
-            let mut bytes = GOOD.as_bytes().to_vec();
+        fn any_bytes_get_a_response(at in 0_usize..300, byte: u8, tail: Vec<u8>) {
+            let mut bytes = VALID_REQUEST.as_bytes().to_vec();
             let at = at % bytes.len();
             bytes[at] = byte;
             bytes.extend(tail);
-            let _ = answer(&bytes, "/mqtt", Pages::Near);
+            let _ = respond(&bytes, "/mqtt", Origins::Near);
             bytes.resize(MAX_REQUEST, b'x');
-            assert!(answer(&bytes, "/mqtt", Pages::Near).is_some(), "8 KiB are waited for");
+            assert!(respond(&bytes, "/mqtt", Origins::Near).is_some(), "8 KiB are waited for");
         }
     }
 }

@@ -12,11 +12,11 @@ const MAX_HEADER: usize = 14;
 /// Maximum payload of a control frame (5.5).
 const MAX_CONTROL: u64 = 125;
 /// Maximum size of waiting pongs. Further pings get no answer, as 5.5.3 allows.
-const MAX_WAITING: usize = 512;
+const MAX_PONG_BYTES: usize = 512;
 
 /// The reason for closing a connection, with its status code (7.4.1).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-pub(super) enum Broken {
+pub(super) enum FrameError {
     #[error("invalid WebSocket frame (RFC 6455, 5)")]
     Protocol = 1002,
     #[error("WebSocket text frame: MQTT needs binary frames [MQTT-6.0.0-1]")]
@@ -42,8 +42,8 @@ pub(super) struct WebSocket {
     mask: [u8; 4],
     is_final: bool,
     is_in_message: bool,
-    message: u64,
-    most: u64,
+    message_size: u64,
+    max_message_size: u64,
     control: Vec<u8>,
     out_header: [u8; 10],
     out_header_left: u8,
@@ -64,8 +64,8 @@ impl WebSocket {
             mask: [0; 4],
             is_final: true,
             is_in_message: false,
-            message: 0,
-            most,
+            message_size: 0,
+            max_message_size: most,
             control: Vec::new(),
             out_header: [0; 10],
             out_header_left: 0,
@@ -76,15 +76,15 @@ impl WebSocket {
     }
 
     /// Decodes in place. Returns the number of payload bytes, which are now at the start of `bytes`.
-    pub(super) fn decode(&mut self, bytes: &mut [u8]) -> Result<usize, Broken> {
+    pub(super) fn decode(&mut self, bytes: &mut [u8]) -> Result<usize, FrameError> {
         let decoded = self.decode_frames(bytes);
         if let Err(broken) = decoded {
-            self.say_close(Some(broken as u16));
+            self.queue_close(Some(broken as u16));
         }
         decoded
     }
 
-    fn decode_frames(&mut self, bytes: &mut [u8]) -> Result<usize, Broken> {
+    fn decode_frames(&mut self, bytes: &mut [u8]) -> Result<usize, FrameError> {
         let (mut from, mut to) = (0, 0);
         while from < bytes.len() && !self.has_ended {
             if self.frame == Frame::Header {
@@ -112,7 +112,7 @@ impl WebSocket {
         Ok(to)
     }
 
-    fn header_byte(&mut self, byte: u8) -> Result<(), Broken> {
+    fn header_byte(&mut self, byte: u8) -> Result<(), FrameError> {
         self.header[usize::from(self.header_length)] = byte;
         self.header_length += 1;
         if self.header_length < 2 {
@@ -120,7 +120,7 @@ impl WebSocket {
         }
         let (is_masked, length) = (self.header[1] & 0x80 != 0, self.header[1] & 0x7f);
         if !is_masked {
-            return Err(Broken::Protocol); // 5.1: clients must mask frames
+            return Err(FrameError::Protocol); // 5.1: clients must mask frames
         }
         let wanted = match length {
             126 => 8,
@@ -132,31 +132,31 @@ impl WebSocket {
         }
         let header = &self.header[..usize::from(self.header_length)];
         let Ok(Some((header, length))) = FrameHeader::parse(&mut Cursor::new(header)) else {
-            return Err(Broken::Protocol);
+            return Err(FrameError::Protocol);
         };
         self.header_length = 0;
-        self.begin(&header, length)
+        self.begin_payload(&header, length)
     }
 
-    fn begin(&mut self, header: &FrameHeader, length: u64) -> Result<(), Broken> {
+    fn begin_payload(&mut self, header: &FrameHeader, length: u64) -> Result<(), FrameError> {
         if header.rsv1 || header.rsv2 || header.rsv3 {
-            return Err(Broken::Protocol); // no extension was negotiated
+            return Err(FrameError::Protocol); // no extension was negotiated
         }
         self.frame = match header.opcode {
-            OpCode::Data(Data::Text) => return Err(Broken::Unsupported),
+            OpCode::Data(Data::Text) => return Err(FrameError::Unsupported),
             OpCode::Data(data) => {
                 if (data == Data::Continue) != self.is_in_message {
-                    return Err(Broken::Protocol);
+                    return Err(FrameError::Protocol);
                 }
-                self.message = self.message.saturating_add(length);
-                if self.message > self.most {
-                    return Err(Broken::TooBig);
+                self.message_size = self.message_size.saturating_add(length);
+                if self.message_size > self.max_message_size {
+                    return Err(FrameError::TooBig);
                 }
                 Frame::Data
             }
             OpCode::Control(control) => {
                 if !header.is_final || length > MAX_CONTROL {
-                    return Err(Broken::Protocol);
+                    return Err(FrameError::Protocol);
                 }
                 Frame::Control(control)
             }
@@ -173,34 +173,34 @@ impl WebSocket {
     fn end_of_frame(&mut self) {
         let control = std::mem::take(&mut self.control);
         match std::mem::replace(&mut self.frame, Frame::Header) {
-            Frame::Control(Control::Ping) if self.out_control.len() < MAX_WAITING => {
-                self.say(Control::Pong, &control);
+            Frame::Control(Control::Ping) if self.out_control.len() < MAX_PONG_BYTES => {
+                self.queue_control(Control::Pong, &control);
             }
             Frame::Control(Control::Close) => {
                 let code = control.first_chunk().map(|code| u16::from_be_bytes(*code));
-                self.say_close(code);
+                self.queue_close(code);
                 self.has_ended = true;
             }
             Frame::Control(_) | Frame::Header => {}
             Frame::Data => {
                 self.is_in_message = !self.is_final;
                 if self.is_final {
-                    self.message = 0;
+                    self.message_size = 0;
                 }
             }
         }
     }
 
-    fn say(&mut self, control: Control, payload: &[u8]) {
+    fn queue_control(&mut self, control: Control, payload: &[u8]) {
         let header = FrameHeader { opcode: OpCode::Control(control), ..FrameHeader::default() };
         let _ = header.format(payload.len() as u64, &mut self.out_control); // writing to a Vec cannot fail
         self.out_control.extend_from_slice(payload);
     }
 
-    pub(super) fn say_close(&mut self, code: Option<u16>) {
+    pub(super) fn queue_close(&mut self, code: Option<u16>) {
         if !self.has_ended {
             let code = code.map(u16::to_be_bytes);
-            self.say(Control::Close, code.as_ref().map_or(&[], |code| code));
+            self.queue_control(Control::Close, code.as_ref().map_or(&[], |code| code));
             self.has_ended = true;
         }
     }
@@ -277,7 +277,7 @@ mod tests {
     }
 
     /// Decodes the bytes in chunks of these sizes, repeated as needed.
-    fn decode(socket: &mut WebSocket, bytes: &[u8], cuts: &[usize]) -> Result<Vec<u8>, Broken> {
+    fn decode(socket: &mut WebSocket, bytes: &[u8], cuts: &[usize]) -> Result<Vec<u8>, FrameError> {
         let (mut rest, mut stream, mut cuts) = (bytes, Vec::new(), cuts.iter().cycle());
         while !rest.is_empty() {
             let (piece, behind) = rest.split_at((*cuts.next().unwrap()).clamp(1, rest.len()));
@@ -291,7 +291,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn however_frames_are_cut_the_stream_is_the_same(
+        fn fragmentation_does_not_change_the_stream(
             parts in prop::collection::vec(prop::collection::vec(any::<u8>(), 0..300), 1..8),
             finals: u8, pings: u8, cuts in prop::collection::vec(1_usize..50, 1..9),
         ) {
@@ -318,20 +318,20 @@ mod tests {
     }
 
     #[test]
-    fn what_mqtt_or_the_framing_forbids_is_told_apart() {
+    fn invalid_frames_get_their_close_code() {
         for (bytes, broken) in [
-            (frame(0x81, b"text"), Broken::Unsupported),
-            (vec![0x82, 1, 0], Broken::Protocol), // not masked
-            (frame(0xc2, b"rsv1: compressed"), Broken::Protocol),
-            (frame(0x83, b"opcode 3"), Broken::Protocol),
-            (frame(0x8b, b"opcode 11"), Broken::Protocol),
-            (frame(0x80, b"continues nothing"), Broken::Protocol),
-            ([frame(0x02, b"a"), frame(0x82, b"begins inside")].concat(), Broken::Protocol),
-            (frame(0x09, b"a ping in pieces"), Broken::Protocol),
-            (frame(0x89, &[0; 126]), Broken::Protocol),
-            (frame(0x82, &[0; 1001]), Broken::TooBig),
-            ([frame(0x02, &[0; 600]), frame(0x80, &[0; 401])].concat(), Broken::TooBig),
-            (vec![0x82, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0, 0, 0, 0], Broken::TooBig),
+            (frame(0x81, b"text"), FrameError::Unsupported),
+            (vec![0x82, 1, 0], FrameError::Protocol), // not masked
+            (frame(0xc2, b"rsv1: compressed"), FrameError::Protocol),
+            (frame(0x83, b"opcode 3"), FrameError::Protocol),
+            (frame(0x8b, b"opcode 11"), FrameError::Protocol),
+            (frame(0x80, b"continues nothing"), FrameError::Protocol),
+            ([frame(0x02, b"a"), frame(0x82, b"begins inside")].concat(), FrameError::Protocol),
+            (frame(0x09, b"a ping in pieces"), FrameError::Protocol),
+            (frame(0x89, &[0; 126]), FrameError::Protocol),
+            (frame(0x82, &[0; 1001]), FrameError::TooBig),
+            ([frame(0x02, &[0; 600]), frame(0x80, &[0; 401])].concat(), FrameError::TooBig),
+            (vec![0x82, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0, 0, 0, 0], FrameError::TooBig),
         ] {
             let mut socket = WebSocket::new(Vec::new(), 1000);
             assert_eq!(decode(&mut socket, &bytes, &[64]), Err(broken), "{bytes:?}");
@@ -341,7 +341,7 @@ mod tests {
     }
 
     #[test]
-    fn pings_beyond_what_the_client_takes_are_not_all_answered() {
+    fn pending_pongs_are_bounded() {
         let mut socket = WebSocket::new(Vec::new(), 1000);
         let pings = frame(0x89, &[1; 125]).repeat(1000);
         decode(&mut socket, &pings, &[4096]).unwrap();

@@ -8,10 +8,10 @@ use parking_lot::Mutex;
 
 use crate::worker::shard::Shard;
 
-const AWAKE: &str = "tasks run only while their worker is awake, and has its shard";
+const AWAKE_INVARIANT: &str = "tasks run only while their worker is awake, and has its shard";
 
 /// The state of a sleeping worker. Empty while it is awake, and after it has ended.
-pub(crate) type Lent = Mutex<Option<Box<Shard>>>;
+pub(crate) type LentShard = Mutex<Option<Box<Shard>>>;
 
 /// Gives a worker's tasks access to its state. Never hold a borrow across an await.
 #[derive(Clone)]
@@ -23,19 +23,21 @@ impl Handle {
     }
 
     pub(crate) fn borrow(&self) -> Ref<'_, Shard> {
-        Ref::map(self.0.borrow(), |shard| shard.as_deref().unwrap_or_else(|| unreachable!("{AWAKE}")))
+        Ref::map(self.0.borrow(), |shard| shard.as_deref().unwrap_or_else(|| unreachable!("{AWAKE_INVARIANT}")))
     }
 
     /// Also refreshes the turn's clock, because the last step may be long ago.
     pub(crate) fn borrow_mut(&self) -> RefMut<'_, Shard> {
-        let mut shard = self.look();
+        let mut shard = self.borrow_no_clock();
         shard.refresh_now();
         shard
     }
 
     /// Like [`Self::borrow_mut`] without reading the clock, for cheap checks.
-    pub(crate) fn look(&self) -> RefMut<'_, Shard> {
-        RefMut::map(self.0.borrow_mut(), |shard| shard.as_deref_mut().unwrap_or_else(|| unreachable!("{AWAKE}")))
+    pub(crate) fn borrow_no_clock(&self) -> RefMut<'_, Shard> {
+        RefMut::map(self.0.borrow_mut(), |shard| {
+            shard.as_deref_mut().unwrap_or_else(|| unreachable!("{AWAKE_INVARIANT}"))
+        })
     }
 
     /// For code that may run while the worker is being dropped.
@@ -43,7 +45,7 @@ impl Handle {
         RefMut::filter_map(self.0.try_borrow_mut().ok()?, Option::as_deref_mut).ok()
     }
 
-    pub(crate) fn lend<T>(&self, lent: &Lent, sleep: impl FnOnce() -> T) -> T {
+    pub(crate) fn lend<T>(&self, lent: &LentShard, sleep: impl FnOnce() -> T) -> T {
         *lent.lock() = self.0.take();
         let slept = sleep();
         self.0.replace(lent.lock().take()); // waits for a thread that is using the state
@@ -52,10 +54,10 @@ impl Handle {
 }
 
 /// Lends the state like [`Handle::lend`], until this is dropped. For a worker that sleeps in an await.
-pub(crate) struct Loan<'a>(&'a Handle, &'a Lent);
+pub(crate) struct Loan<'a>(&'a Handle, &'a LentShard);
 
 impl<'a> Loan<'a> {
-    pub(crate) fn new(shard: &'a Handle, lent: &'a Lent) -> Self {
+    pub(crate) fn new(shard: &'a Handle, lent: &'a LentShard) -> Self {
         *lent.lock() = shard.0.take();
         Self(shard, lent)
     }

@@ -7,7 +7,7 @@ use brokerd_access::auth::Access;
 use brokerd_base::BackgroundThread;
 use brokerd_base::alarms::Repeats;
 use brokerd_base::overload::Overload;
-use brokerd_base::registry::{Clock, Elsewhere};
+use brokerd_base::registry::{Clock, ClusterRegistry};
 use brokerd_base::retain::Retained;
 use brokerd_base::router::{Forward, Index};
 use brokerd_base::time::{NodeClock, Reading};
@@ -17,25 +17,25 @@ use store::Store;
 use tokio_util::sync::CancellationToken;
 
 use crate::worker::journal::transactions::Transactions;
-use crate::worker::mailbox::Boxes;
-use crate::worker::parts::backpressure::AllBacklogs;
+use crate::worker::mailbox::WorkerMailboxes;
+use crate::worker::parts::backpressure::NodeBacklogs;
 use crate::worker::parts::client_log::rate_limit::LogLimits;
 use crate::worker::parts::delayed::DelayedBudget;
 use crate::worker::parts::exclusives::Exclusives;
 use crate::worker::sessions::connected::ConnectedClients;
 use crate::worker::settings::Settings;
-use crate::worker::settings::rewrite::{Automatic, Rewrite};
+use crate::worker::settings::rewrite::{AutoSubscription, Rewrite};
 
 /// A reload gives each worker a copy with new settings, so that no message takes a lock for them.
 #[derive(Clone)]
 pub(crate) struct Shared {
-    pub(crate) boxes: Arc<Boxes>,
+    pub(crate) mailboxes: Arc<WorkerMailboxes>,
     pub(crate) index: Arc<Index>,
     pub(crate) retained: Arc<Retained>,
     /// This node's own values under `$SYS`.
-    pub(crate) system: Arc<Retained>,
+    pub(crate) system_retained: Arc<Retained>,
     pub(crate) forward: Arc<dyn Forward>,
-    pub(crate) elsewhere: Arc<dyn Elsewhere>,
+    pub(crate) cluster: Arc<dyn ClusterRegistry>,
     pub(crate) exclusives: Arc<Exclusives>,
     pub(crate) access: Access,
     /// Which work to skip under memory pressure.
@@ -47,23 +47,23 @@ pub(crate) struct Shared {
     /// Commits of several workers together. `None` without a store, or with a single worker.
     pub(crate) transactions: Option<Arc<Transactions>>,
     pub(crate) delayed: Arc<DelayedBudget>,
-    pub(crate) backlogs: Arc<AllBacklogs>,
+    pub(crate) backlogs: Arc<NodeBacklogs>,
     /// The number of sessions without a connection, for all workers.
     pub(crate) offline: Arc<AtomicUsize>,
     pub(crate) connected: Arc<ConnectedClients>,
-    pub(crate) refusals: Arc<LogLimits>,
+    pub(crate) log_limits: Arc<LogLimits>,
     pub(crate) traces: Arc<Traces>,
     pub(crate) rulebook: Arc<brokerd_base::rulebook::Rulebook>,
     pub(crate) settings: Settings,
     pub(crate) rewrite: Rewrite,
-    pub(crate) automatic: Vec<Automatic>,
+    pub(crate) auto_subscribe: Vec<AutoSubscription>,
     pub(crate) time: NodeClock,
     /// Cancelled when timers may run.
-    pub(crate) begins: CancellationToken,
+    pub(crate) timers_start: CancellationToken,
     /// A runtime for timers and for work that must not block a worker.
     pub(crate) background: Arc<BackgroundThread>,
     /// The hybrid clock for stamps of retained messages.
-    pub(crate) hybrid: Arc<Clock>,
+    pub(crate) hybrid_clock: Arc<Clock>,
     pub(crate) node: Arc<str>,
     /// Identifies this node and its generation in message ids.
     pub(crate) origin: u64,
@@ -80,6 +80,6 @@ impl Shared {
 
     /// The retained messages that a filter can match. Other filters never match `$SYS` topics [MQTT-4.7.2-1].
     pub(crate) fn retained_for(&self, filter: &str) -> &Retained {
-        if filter.starts_with("$SYS/") { &self.system } else { &self.retained }
+        if filter.starts_with("$SYS/") { &self.system_retained } else { &self.retained }
     }
 }

@@ -18,21 +18,21 @@ use crate::worker::sessions::table::SessionHandle;
 pub(crate) struct Turn {
     /// The time, read once per turn.
     pub(crate) now: Time,
-    pub(crate) watch: Stopwatch,
+    pub(crate) stopwatch: Stopwatch,
     /// How often a flush was requested since the last one.
-    pub(crate) steps: usize,
-    pub(crate) answers: Vec<Box<dyn FnOnce() + Send>>,
+    pub(crate) flush_requests: usize,
+    pub(crate) callbacks: Vec<Box<dyn FnOnce() + Send>>,
     pub(crate) dirty: Vec<SessionHandle>,
     /// Connections with output that earlier turns did not write to.
-    pub(crate) late: VecDeque<SessionHandle>,
-    pub(crate) promised: Vec<SessionHandle>,
+    pub(crate) write_backlog: VecDeque<SessionHandle>,
+    pub(crate) new_barriers: Vec<SessionHandle>,
 
     /// Peers that are connected, and those that must get all messages. Read once per turn.
     pub(crate) up: PeerSet,
     /// The peers in `up` that are not considered failed.
-    pub(crate) living: PeerSet,
+    pub(crate) alive: PeerSet,
     /// Peers that are down and may return.
-    pub(crate) away: PeerSet,
+    pub(crate) down: PeerSet,
     /// See [`brokerd_base::router::Forward::is_logging`].
     pub(crate) is_logging: bool,
     pub(crate) flood: PeerSet,
@@ -52,12 +52,12 @@ pub(crate) struct Turn {
     /// The peers whose links may still delay messages of this worker.
     pub(crate) delayed_peers: PeerSet,
     /// How many of this turn's messages lost to full queues are already attributed to a client.
-    pub(crate) told_full: u64,
+    pub(crate) reported_drops: u64,
 
     /// A client that lost messages in this turn. If there were several, it is one of them.
-    pub(crate) loser: Option<SessionHandle>,
+    pub(crate) dropping_client: Option<SessionHandle>,
     /// When to check again for clients that send without a pause.
-    pub(crate) floods_from: Time,
+    pub(crate) next_flood_check: Time,
     /// By ticket.
     pub(crate) waiting: HashMap<u64, Waiting>,
     last_token: u64,
@@ -79,7 +79,7 @@ impl Stopwatch {
     }
 
     /// Cancels the measurement, because the worker sleeps now.
-    pub(crate) const fn forget(&mut self) {
+    pub(crate) const fn cancel(&mut self) {
         self.begun = None;
     }
 
@@ -99,24 +99,24 @@ pub(crate) enum Waiting {
         since: Instant,
     },
     /// A delayed message or will of this size, held until `remaining` receivers have confirmed it.
-    Released {
+    Detached {
         id: MessageId,
         size: usize,
         remaining: u32,
         worst: Outcome,
     },
     /// An operator's message. `result_tx` gets whether all receivers have confirmed it.
-    Published {
-        told: tokio::sync::oneshot::Sender<bool>,
+    Operator {
+        result_tx: tokio::sync::oneshot::Sender<bool>,
         remaining: u32,
         worst: Outcome,
     },
-    Live {
+    Suback {
         session: SessionHandle,
-        answer: Box<PendingSuback>,
+        suback: Box<PendingSuback>,
     },
     /// A session that has arrived from another node, until all peers know its routes.
-    Arrived(tokio::sync::oneshot::Sender<Outcome>),
+    Routes(tokio::sync::oneshot::Sender<Outcome>),
     /// A message from the outbox, until `remaining` receivers have confirmed it. `ticket` waits for that.
     Outbox {
         id: MessageId,
@@ -142,11 +142,11 @@ impl Waiting {
     pub(crate) const fn progress(&mut self) -> Option<(&mut u32, &mut Outcome)> {
         match self {
             Self::Routed { remaining, worst, .. }
-            | Self::Released { remaining, worst, .. }
-            | Self::Published { remaining, worst, .. }
+            | Self::Detached { remaining, worst, .. }
+            | Self::Operator { remaining, worst, .. }
             | Self::Outbox { remaining, worst, .. }
             | Self::Redispatched { remaining, worst, .. } => Some((remaining, worst)),
-            Self::Live { .. } | Self::Arrived(_) => None,
+            Self::Suback { .. } | Self::Routes(_) => None,
         }
     }
 }
@@ -162,7 +162,7 @@ impl Turn {
         }
     }
 
-    pub(crate) fn wait(&mut self, worker: u16, waiting: Waiting) -> Ticket {
+    pub(crate) fn add_waiter(&mut self, worker: u16, waiting: Waiting) -> Ticket {
         self.last_token += 1;
         self.waiting.insert(self.last_token, waiting);
         Ticket { worker, token: self.last_token }
@@ -174,31 +174,31 @@ impl Turn {
         }
     }
 
-    pub(crate) fn send(&mut self, peer: PeerSlot, outbound: Outbound) {
+    pub(crate) fn push_to_peer(&mut self, peer: PeerSlot, outbound: Outbound) {
         self.to_peers[usize::from(peer.0)].push(outbound);
         self.peers_waiting = self.peers_waiting.with(peer);
     }
 
-    pub(crate) fn give_up(&mut self, ticket: Ticket) -> Option<Waiting> {
+    pub(crate) fn cancel_wait(&mut self, ticket: Ticket) -> Option<Waiting> {
         self.waiting.remove(&ticket.token)
     }
 }
 
 #[derive(Default)]
 pub(crate) struct Wakeup {
-    pub(crate) until: Time,
-    pub(crate) has_begun: bool,
+    pub(crate) sleep_until: Time,
+    pub(crate) timers_started: bool,
     /// Whether timers and clients wait for an import.
     pub(crate) is_importing: bool,
 
     /// When the next sweep is due, and the slot where it continues.
     pub(crate) sweep: (Time, u32),
     /// The last suspension of this process that the worker has handled.
-    pub(crate) last_pause: u64,
+    pub(crate) last_suspension: u64,
 }
 
 impl Wakeup {
     pub(crate) const fn runs_timers(&self) -> bool {
-        self.has_begun && !self.is_importing
+        self.timers_started && !self.is_importing
     }
 }

@@ -12,11 +12,11 @@ use brokerd_config as config;
 use parking_lot::Mutex;
 use tokio::sync::oneshot;
 
-use crate::worker::mailbox::{Boxes, Mail};
+use crate::worker::mailbox::{Mail, WorkerMailboxes};
 use crate::worker::parts::delayed::DelayedBudget;
 use crate::worker::parts::exclusives::Exclusives;
 use crate::worker::sessions::connected::ConnectedClients;
-use crate::worker::settings::own_queues::QueueTroubles;
+use crate::worker::settings::custom_queues::QueueProblems;
 use crate::worker::shard::Shard;
 
 /// How often a task checks whether a worker has finished something.
@@ -36,16 +36,16 @@ pub struct Cursor {
 /// A handle to all workers. Cheap to clone.
 #[derive(Clone)]
 pub struct Workers {
-    pub(crate) boxes: Arc<Boxes>,
+    pub(crate) mailboxes: Arc<WorkerMailboxes>,
     pub(crate) threads: Arc<Mutex<Vec<JoinHandle<()>>>>,
-    pub(crate) next: Arc<std::sync::atomic::AtomicUsize>,
+    pub(crate) next_worker: Arc<std::sync::atomic::AtomicUsize>,
     pub(crate) delayed: Arc<DelayedBudget>,
     pub(crate) connected: Arc<ConnectedClients>,
     pub(crate) exclusives: Arc<Exclusives>,
     pub(crate) is_store_shared: Arc<AtomicBool>,
     pub(crate) is_stopping: Arc<AtomicBool>,
     pub(crate) traces: Arc<Traces>,
-    pub(crate) queue_troubles: Arc<QueueTroubles>,
+    pub(crate) queue_problems: Arc<QueueProblems>,
     pub(crate) rulebook: Arc<Rulebook>,
 }
 
@@ -56,16 +56,16 @@ impl Workers {
         let cores = std::thread::available_parallelism().map_or(1, usize::from);
         let count = if node.workers == 0 { cores } else { node.workers };
         Self {
-            boxes: Arc::new(Boxes::new(count, node.worker_queue)),
+            mailboxes: Arc::new(WorkerMailboxes::new(count, node.worker_queue)),
             threads: Arc::default(),
-            next: Arc::default(),
+            next_worker: Arc::default(),
             delayed: Arc::default(),
             connected: Arc::default(),
             exclusives: Arc::default(),
             is_store_shared: Arc::default(),
             is_stopping: Arc::default(),
             traces: Arc::default(),
-            queue_troubles: Arc::default(),
+            queue_problems: Arc::default(),
             rulebook: Arc::new(Rulebook::new(count)),
         }
     }
@@ -75,7 +75,7 @@ impl Workers {
         &self.traces
     }
 
-    /// The workers apply a change of the rulebook after [`Self::follow_rules`].
+    /// The workers apply a change of the rulebook after [`Self::reload_rules`].
     #[must_use]
     pub const fn rulebook(&self) -> &Arc<Rulebook> {
         &self.rulebook
@@ -83,19 +83,19 @@ impl Workers {
 
     /// Completes when all workers run the current rules. The bridges of these rules must have their sessions.
     pub async fn follow_rules(&self) {
-        for worker in self.numbers() {
-            self.ask(worker, Shard::follow_rules).await;
+        for worker in self.worker_ids() {
+            self.call(worker, Shard::reload_rules).await;
         }
     }
 
     #[must_use]
     pub fn workers(&self) -> usize {
-        self.boxes.iter().len()
+        self.mailboxes.iter().len()
     }
 
     #[must_use]
     pub fn worker_of(&self, client_id: &str) -> u16 {
-        self.boxes.worker_of(client_id)
+        self.mailboxes.worker_of(client_id)
     }
 
     #[must_use]
@@ -106,33 +106,33 @@ impl Workers {
     /// The maximum of simultaneously connected clients since the start.
     #[must_use]
     pub fn most_connected(&self) -> u64 {
-        self.connected.most()
+        self.connected.peak()
     }
 
     #[must_use]
     pub fn mailboxes(&self) -> Arc<dyn Mailboxes> {
-        self.boxes.clone()
+        self.mailboxes.clone()
     }
 
-    pub(crate) fn numbers(&self) -> impl Iterator<Item = u16> + use<> {
+    pub(crate) fn worker_ids(&self) -> impl Iterator<Item = u16> + use<> {
         (0..=u16::MAX).take(self.workers())
     }
 
     /// Runs a function on a worker and returns its result, or `None` if the worker has ended.
-    pub(crate) async fn ask<T: Send + 'static>(
+    pub(crate) async fn call<T: Send + 'static>(
         &self,
         worker: u16,
         question: impl FnOnce(&mut Shard) -> T + Send + 'static,
     ) -> Option<T> {
         let (answer_tx, answer) = oneshot::channel();
         let ask = move |shard: &mut Shard| drop(answer_tx.send(question(shard)));
-        self.boxes.of(worker).post(Mail::Call(Box::new(ask)));
+        self.mailboxes.get(worker).post(Mail::Call(Box::new(ask)));
         answer.await.ok()
     }
 
     /// Like [`Self::call`], for one part of a long task. Posts at once, but the result comes at the end of the turn.
     /// Otherwise the caller's next call could arrive immediately, and clients would wait for all parts.
-    pub(crate) fn ask_a_piece<T: Send + 'static>(
+    pub(crate) fn call_paced<T: Send + 'static>(
         &self,
         worker: u16,
         question: impl FnOnce(&mut Shard) -> T + Send + 'static,
@@ -142,43 +142,43 @@ impl Workers {
             let found = question(shard);
             shard.at_end_of_turn(Box::new(move || drop(answer_tx.send(found))));
         };
-        self.boxes.of(worker).post(Mail::Call(Box::new(ask)));
+        self.mailboxes.get(worker).post(Mail::Call(Box::new(ask)));
         answer
     }
 
     /// Runs a step on all workers at once. Those that have ended give no result.
-    pub(crate) async fn on_each<T: Send + 'static>(
+    pub(crate) async fn call_all<T: Send + 'static>(
         &self,
         step: impl Fn(&mut Shard) -> T + Clone + Send + 'static,
     ) -> Vec<T> {
         let ask = |worker| {
             let step = step.clone();
-            self.ask_a_piece(worker, move |shard| {
+            self.call_paced(worker, move |shard| {
                 shard.begin_turn();
                 step(shard)
             })
         };
         let mut results = Vec::new();
-        for answer in self.numbers().map(ask).collect::<Vec<_>>() {
+        for answer in self.worker_ids().map(ask).collect::<Vec<_>>() {
             results.extend(answer.await);
         }
         results
     }
 
     /// Like [`Self::call_all`], with a part of `items` for each worker, chosen by client id.
-    pub(crate) async fn on_parts<I: Send + 'static, T: Send + 'static>(
+    pub(crate) async fn call_sharded<I: Send + 'static, T: Send + 'static>(
         &self,
         items: Vec<I>,
         client_id: fn(&I) -> &str,
         step: impl Fn(&mut Shard, Vec<I>) -> T + Clone + Send + 'static,
     ) -> Vec<T> {
-        let mut parts: Vec<Vec<I>> = self.numbers().map(|_| Vec::new()).collect();
+        let mut parts: Vec<Vec<I>> = self.worker_ids().map(|_| Vec::new()).collect();
         items.into_iter().for_each(|item| parts[usize::from(self.worker_of(client_id(&item)))].push(item));
         let parts = Arc::new(parking_lot::Mutex::new(parts));
         let take = move |shard: &mut Shard| {
             let part = std::mem::take(&mut parts.lock()[usize::from(shard.worker())]);
             step(shard, part)
         };
-        self.on_each(take).await
+        self.call_all(take).await
     }
 }

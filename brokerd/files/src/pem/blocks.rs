@@ -13,12 +13,12 @@ const BEGIN: &str = "-----BEGIN ";
 const END: &str = "-----END ";
 const DASHES: &str = "-----";
 /// A no-break space, which word processors insert.
-const NO_BREAK: char = '\u{a0}';
-const KEY_STORE: [u8; 4] = [0xfe, 0xed, 0xfe, 0xed];
+const NBSP: char = '\u{a0}';
+const JKS_MAGIC: [u8; 4] = [0xfe, 0xed, 0xfe, 0xed];
 /// Word processors, mail and chat replace hyphens by these characters.
-const CHANGED_HYPHENS: [char; 6] = ['-', '‐', '‑', '–', '—', '−'];
+const DASH_VARIANTS: [char; 6] = ['-', '‐', '‑', '–', '—', '−'];
 /// Escape sequences that variables, templates and JSON leave in a file.
-const TYPED: [(&str, &str); 6] =
+const ESCAPES: [(&str, &str); 6] =
     [("\\r", ""), ("\\n", ""), ("\\/", "/"), ("\\u002b", "+"), ("\\u002B", "+"), ("\\u003d", "=")];
 const BASE64: GeneralPurpose = GeneralPurpose::new(
     &STANDARD,
@@ -49,8 +49,8 @@ pub(super) struct Block {
 }
 
 impl Block {
-    fn of(der: Vec<u8>) -> Self {
-        Self { kind: kind(&der), der }
+    fn from_der(der: Vec<u8>) -> Self {
+        Self { kind: classify(&der), der }
     }
 }
 
@@ -58,23 +58,27 @@ impl Block {
 ///
 /// # Errors
 /// Names the faulty line and the reason.
-pub(super) fn blocks(bytes: Vec<u8>) -> Result<Vec<Block>, String> {
+pub(super) fn parse_blocks(bytes: Vec<u8>) -> Result<Vec<Block>, String> {
     if is_der(&bytes) {
-        return Ok(vec![Block::of(bytes)]);
+        return Ok(vec![Block::from_der(bytes)]);
     }
-    if bytes.starts_with(&KEY_STORE) {
+    if bytes.starts_with(&JKS_MAGIC) {
         return Ok(vec![Block { kind: Kind::KeyStore, der: Vec::new() }]);
     }
     // Replace the message of `decode`, because it names a byte of the file.
     let text = crate::decode(without_terminators(bytes))
         .map_err(|_| "is neither text nor complete DER: copy the original file again")?;
-    let text = if text.contains(NO_BREAK) { text.replace(NO_BREAK, " ") } else { text };
+    let text = if text.contains(NBSP) { text.replace(NBSP, " ") } else { text };
     if !text.contains(BEGIN)
-        && let Some(inner) = without_its_lines(&text)
+        && let Some(inner) = decode_bare_base64(&text)
     {
-        return if is_der(&inner) { Ok(vec![Block::of(inner)]) } else { in_text(&String::from_utf8_lossy(&inner)) };
+        return if is_der(&inner) {
+            Ok(vec![Block::from_der(inner)])
+        } else {
+            parse_text(&String::from_utf8_lossy(&inner))
+        };
     }
-    in_text(&text)
+    parse_text(&text)
 }
 
 /// MySQL ends the files that it generates with a zero byte. Other zero bytes stay, because they indicate damage.
@@ -92,12 +96,12 @@ fn is_der(bytes: &[u8]) -> bool {
 
 /// Decodes a text that is only base64. It is a block without its BEGIN and END lines, or a whole file as Kubernetes
 /// shows it in a Secret.
-fn without_its_lines(text: &str) -> Option<Vec<u8>> {
+fn decode_bare_base64(text: &str) -> Option<Vec<u8>> {
     decode(text).filter(|inner| is_der(inner) || String::from_utf8_lossy(inner).contains(BEGIN))
 }
 
-fn in_text(text: &str) -> Result<Vec<Block>, String> {
-    if let Some(line) = changed(text) {
+fn parse_text(text: &str) -> Result<Vec<Block>, String> {
+    if let Some(line) = find_mangled_dashes(text) {
         return Err(format!(
             "has a BEGIN without five hyphens before it in line {line}: mail, chat and word processors change hyphens. \
              Copy the original file"
@@ -110,7 +114,7 @@ fn in_text(text: &str) -> Result<Vec<Block>, String> {
             from = begin + BEGIN.len(); // a commented-out block
             continue;
         }
-        let (block, end) = block(&text[begin..])
+        let (block, end) = parse_block(&text[begin..])
             .map_err(|why| format!("has a block in line {} {why}", text[..begin].matches('\n').count() + 1))?;
         found.push(block);
         from = begin + end;
@@ -119,10 +123,10 @@ fn in_text(text: &str) -> Result<Vec<Block>, String> {
 }
 
 /// Returns the line of a block that would be skipped because its hyphens were replaced.
-fn changed(text: &str) -> Option<usize> {
+fn find_mangled_dashes(text: &str) -> Option<usize> {
     let begins = text.match_indices("BEGIN ").filter(|(at, _)| {
         let before = text[..*at].trim_end_matches(' ');
-        before.ends_with(CHANGED_HYPHENS) && !text[..*at].ends_with(DASHES)
+        before.ends_with(DASH_VARIANTS) && !text[..*at].ends_with(DASHES)
     });
     let of_ours = |(at, _): &(usize, &str)| {
         let line = text[*at..].lines().next().unwrap_or_default();
@@ -134,12 +138,12 @@ fn changed(text: &str) -> Option<usize> {
     Some(text[..at].matches('\n').count() + 1)
 }
 
-fn block(text: &str) -> Result<(Block, usize), &'static str> {
-    const CUT: &str = "whose -----BEGIN or -----END line is missing or incomplete: copy the original file again";
+fn parse_block(text: &str) -> Result<(Block, usize), &'static str> {
+    const TRUNCATED: &str = "whose -----BEGIN or -----END line is missing or incomplete: copy the original file again";
     let inner = &text[BEGIN.len()..];
-    let label = inner.find(DASHES).ok_or(CUT)?;
+    let label = inner.find(DASHES).ok_or(TRUNCATED)?;
     let body = &inner[label + DASHES.len()..];
-    let end = body.find(DASHES).filter(|at| body[*at..].starts_with(END)).ok_or(CUT)?;
+    let end = body.find(DASHES).filter(|at| body[*at..].starts_with(END)).ok_or(TRUNCATED)?;
     let behind = &body[end + END.len()..];
     let rest = behind.find(DASHES).map_or("", |at| &behind[at + DASHES.len()..]);
     let (label, body, length) = (&inner[..label], &body[..end], text.len() - rest.len());
@@ -151,7 +155,7 @@ fn block(text: &str) -> Result<(Block, usize), &'static str> {
     }
     let is_certificate = label.ends_with("CERTIFICATE");
     let mut block = match decode(body) {
-        Some(der) => Block::of(der),
+        Some(der) => Block::from_der(der),
         None if is_certificate || label.ends_with("PRIVATE KEY") => {
             return Err("with characters that are not base64: copy the original file again");
         }
@@ -169,13 +173,13 @@ fn decode(body: &str) -> Option<Vec<u8>> {
     let lines = lines.filter(|line| !line.contains(':')); // a header, as old tools write it
     let mut base64 = lines.collect::<Vec<_>>().join("\n");
     if base64.contains('\\') {
-        base64 = TYPED.iter().fold(base64, |text, (typed, meant)| text.replace(typed, meant));
+        base64 = ESCAPES.iter().fold(base64, |text, (typed, meant)| text.replace(typed, meant));
     }
     base64.retain(|character| !character.is_whitespace());
     BASE64.decode(base64).ok()
 }
 
-fn kind(der: &[u8]) -> Kind {
+fn classify(der: &[u8]) -> Kind {
     if Facts::of(der).is_some() {
         return Kind::Certificate;
     }

@@ -8,7 +8,7 @@ use x509_parser::nom::Parser;
 use super::key;
 
 /// Signature algorithms that rustls does not verify, although tools still use them.
-const SIGNATURES: [(&[u8], &str); 11] = [
+const UNSUPPORTED_SIGS: [(&[u8], &str); 11] = [
     (&[0x2a, 0x86, 0x48, 0x86, 0xf7, 0x0d, 0x01, 0x01, 0x04], "MD5"),
     (&[0x2a, 0x86, 0x48, 0x86, 0xf7, 0x0d, 0x01, 0x01, 0x05], "SHA-1"),
     (&[0x2b, 0x0e, 0x03, 0x02, 0x1d], "SHA-1"),
@@ -42,7 +42,7 @@ pub struct Facts<'a> {
     pub(super) serial: &'a [u8],
     /// The whole certificate.
     pub(super) der: &'a [u8],
-    unfit_signature: Option<&'static str>,
+    unsupported_signature: Option<&'static str>,
 }
 
 impl<'a> Facts<'a> {
@@ -51,7 +51,7 @@ impl<'a> Facts<'a> {
     pub fn of(der: &'a [u8]) -> Option<Self> {
         let (rest, it) = X509CertificateParser::new().with_deep_parse_extensions(false).parse(der).ok()?;
         let it = it.tbs_certificate;
-        let unfit = SIGNATURES.iter().find(|(known, _)| *known == it.signature.algorithm.as_bytes());
+        let unfit = UNSUPPORTED_SIGS.iter().find(|(known, _)| *known == it.signature.algorithm.as_bytes());
         Some(Self {
             version: u8::try_from(it.version.0).ok()?.checked_add(1)?,
             in_force: it.validity.not_before.timestamp()..=it.validity.not_after.timestamp(),
@@ -60,20 +60,20 @@ impl<'a> Facts<'a> {
             public_key: it.subject_pki.raw,
             serial: it.raw_serial(),
             der: &der[..der.len() - rest.len()],
-            unfit_signature: unfit.map(|(_, name)| *name),
+            unsupported_signature: unfit.map(|(_, name)| *name),
         })
     }
 
     /// Describes the key if TLS does not accept it, for example `RSA with 1024 bits`.
     #[must_use]
     pub fn unfit_key(&self) -> Option<String> {
-        key::unfit(self.public_key)
+        key::describe_unsupported(self.public_key)
     }
 
     /// Names the signature algorithm if rustls does not verify it, for example `SHA-1`.
     #[must_use]
     pub fn unfit_signature(&self) -> Option<&'static str> {
-        self.unfit_signature
+        self.unsupported_signature
     }
 
     /// Whether the certificate allows this purpose. A certificate that states no purposes allows all.
@@ -105,7 +105,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_certificate_says_whose_it_is_and_when_it_is_in_force() {
+    fn subject_and_validity_are_parsed() {
         let mut params = rcgen::CertificateParams::new(vec!["localhost".to_owned()]).unwrap();
         params.distinguished_name.push(rcgen::DnType::CommonName, "pump\u{1b}7");
         let key = rcgen::KeyPair::generate().unwrap();

@@ -22,7 +22,7 @@ use base64::prelude::BASE64_STANDARD;
 use rustls::pki_types::CertificateDer;
 use rustls::sign::{CertifiedKey, SigningKey};
 
-use self::blocks::{Block, Kind, blocks};
+use self::blocks::{Block, Kind, parse_blocks};
 pub use self::crl::{CrlError, Revocations};
 pub use self::facts::{Facts, Purpose};
 pub use self::key::FIT_KEYS;
@@ -30,14 +30,14 @@ pub use self::subject::{common_name, distinguished_name};
 use crate::{Others, read};
 
 /// Enough for ten thousand CAs.
-const LARGEST: u64 = 16 << 20;
+const MAX_FILE_SIZE: u64 = 16 << 20;
 
 /// Returns the certificates in a file, in order.
 ///
 /// # Errors
 /// A message to be prefixed with the file name.
 pub fn certificates(path: &Path) -> Result<Vec<CertificateDer<'static>>, String> {
-    certificates_in(read(path, LARGEST, Others::ReadAndWrite)?)
+    certificates_in(read(path, MAX_FILE_SIZE, Others::ReadAndWrite)?)
 }
 
 /// Like [`certificates`], for a file that was already read.
@@ -45,12 +45,16 @@ pub fn certificates(path: &Path) -> Result<Vec<CertificateDer<'static>>, String>
 /// # Errors
 /// A message to be prefixed with the file name.
 pub fn certificates_in(bytes: Vec<u8>) -> Result<Vec<CertificateDer<'static>>, String> {
-    let blocks = blocks(bytes)?;
+    let blocks = parse_blocks(bytes)?;
     let certificates = blocks.iter().filter(|block| block.kind == Kind::Certificate);
     // openssl appends trust settings to a trusted certificate. Remove them.
     let alone = |block: &Block| der::split(&block.der).map_or(&block.der[..], |(it, _)| it).to_vec();
     let certificates: Vec<_> = certificates.map(|block| CertificateDer::from(alone(block))).collect();
-    if certificates.is_empty() { Err(format!("contains no certificate{}", instead(&blocks))) } else { Ok(certificates) }
+    if certificates.is_empty() {
+        Err(format!("contains no certificate{}", describe_content(&blocks)))
+    } else {
+        Ok(certificates)
+    }
 }
 
 /// Loads the private key in `path` and builds its chain: the certificate of the key first, each followed by its issuer.
@@ -58,9 +62,9 @@ pub fn certificates_in(bytes: Vec<u8>) -> Result<Vec<CertificateDer<'static>>, S
 /// # Errors
 /// A message to be prefixed with the name of the key file.
 pub fn certified(certificates: Vec<CertificateDer<'static>>, path: &Path) -> Result<CertifiedKey, String> {
-    let blocks = blocks(read(path, LARGEST, Others::ReadAndWrite)?)?;
+    let blocks = parse_blocks(read(path, MAX_FILE_SIZE, Others::ReadAndWrite)?)?;
     let keys = blocks.iter().filter(|block| block.kind == Kind::Key);
-    let keys: Vec<_> = keys.map(|block| key::signing(&block.der, &certificates)).collect();
+    let keys: Vec<_> = keys.map(|block| key::parse_signing_key(&block.der, &certificates)).collect();
     // Prefer the certificate that expires last, because people often append a new one to the old one.
     let of = |key: &Arc<dyn SigningKey>| {
         let public = key.public_key()?;
@@ -69,12 +73,12 @@ pub fn certified(certificates: Vec<CertificateDer<'static>>, path: &Path) -> Res
         own.max_by_key(|(at, it)| (*it.in_force.end(), Reverse(*at))).map(|(at, _)| at)
     };
     if let Some((first, key)) = keys.iter().flatten().find_map(|key| Some((of(key)?, key.clone()))) {
-        return Ok(CertifiedKey::new(in_order(certificates, first), key));
+        return Ok(CertifiedKey::new(order_chain(certificates, first), key));
     }
     match keys.into_iter().find_map(Result::err) {
         Some(why) => Err(why),
-        None if blocks.iter().any(|block| block.kind == Kind::Key) => Err(key::OF_ANOTHER.to_owned()),
-        None => Err(format!("contains no private key{}", instead(&blocks))),
+        None if blocks.iter().any(|block| block.kind == Kind::Key) => Err(key::KEY_MISMATCH.to_owned()),
+        None => Err(format!("contains no private key{}", describe_content(&blocks))),
     }
 }
 
@@ -105,7 +109,7 @@ fn write_block(label: &str, der: &[u8]) -> String {
 }
 
 /// Orders the chain as RFC 5246, 7.4.2 requires, because clients of TLS 1.2 may insist on that order.
-fn in_order(mut rest: Vec<CertificateDer<'static>>, first: usize) -> Vec<CertificateDer<'static>> {
+fn order_chain(mut rest: Vec<CertificateDer<'static>>, first: usize) -> Vec<CertificateDer<'static>> {
     let own = rest.remove(first);
     let of_same_key = |it: &CertificateDer<'_>| {
         Facts::of(it).zip(Facts::of(&own)).is_some_and(|(it, own)| it.public_key == own.public_key)
@@ -122,7 +126,7 @@ fn in_order(mut rest: Vec<CertificateDer<'static>>, first: usize) -> Vec<Certifi
     chain
 }
 
-fn instead(blocks: &[Block]) -> &'static str {
+fn describe_content(blocks: &[Block]) -> &'static str {
     // The most helpful description comes first: an encrypted key beside a certificate is probably the intended key.
     const KINDS: [(Kind, &str); 9] = [
         (

@@ -5,7 +5,7 @@ use x509_parser::x509::{AttributeTypeAndValue, RelativeDistinguishedName, X509Na
 
 use super::der;
 
-const NAMES: [(&[u8], &str); 14] = [
+const ATTRIBUTES: [(&[u8], &str); 14] = [
     (&[0x55, 4, 3], "CN"),
     (&[0x55, 4, 4], "SN"),
     (&[0x55, 4, 5], "SERIALNUMBER"),
@@ -25,13 +25,13 @@ const NAMES: [(&[u8], &str); 14] = [
 /// The last common name in a subject or issuer, unchanged.
 #[must_use]
 pub fn common_name(subject: &[u8]) -> Option<String> {
-    text(parse(subject)?.iter_common_name().last()?.attr_value())
+    decode_string(parse(subject)?.iter_common_name().last()?.attr_value())
 }
 
 /// A subject in the form of RFC 4514, as in `CN=pump-7,O=Acme,C=DE`.
 #[must_use]
 pub fn distinguished_name(subject: &[u8]) -> String {
-    let name = |set: &RelativeDistinguishedName<'_>| set.iter().map(attribute).collect::<Vec<_>>().join("+");
+    let name = |set: &RelativeDistinguishedName<'_>| set.iter().map(format_attribute).collect::<Vec<_>>().join("+");
     let mut names: Vec<String> = parse(subject).iter().flat_map(X509Name::iter).map(name).collect();
     names.reverse();
     names.join(",")
@@ -47,11 +47,11 @@ fn parse(mut name: &[u8]) -> Option<X509Name<'_>> {
 pub(super) struct CanonicalName(Vec<Vec<[Vec<u8>; 2]>>);
 
 impl CanonicalName {
-    pub(super) fn of(name: &[u8]) -> Option<Self> {
+    pub(super) fn new(name: &[u8]) -> Option<Self> {
         let attribute = |it: &AttributeTypeAndValue<'_>| {
             let value = it.attr_value();
             // OpenSSL writes Latin-1 into a T61String.
-            let text = text(value).unwrap_or_else(|| value.data.iter().copied().map(char::from).collect());
+            let text = decode_string(value).unwrap_or_else(|| value.data.iter().copied().map(char::from).collect());
             let folded = text.split_whitespace().collect::<Vec<_>>().join(" ").to_lowercase();
             [it.attr_type().as_bytes().to_vec(), folded.into_bytes()]
         };
@@ -62,7 +62,7 @@ impl CanonicalName {
 }
 
 /// `None` for invalid text: with replacement characters, two names could become equal.
-fn text(value: &Any<'_>) -> Option<String> {
+fn decode_string(value: &Any<'_>) -> Option<String> {
     if value.tag() != Tag::BmpString {
         return String::from_utf8(value.data.to_vec()).ok();
     }
@@ -70,11 +70,11 @@ fn text(value: &Any<'_>) -> Option<String> {
     char::decode_utf16(pairs.iter().copied().map(u16::from_be_bytes)).collect::<Result<_, _>>().ok()
 }
 
-fn attribute(it: &AttributeTypeAndValue<'_>) -> String {
+fn format_attribute(it: &AttributeTypeAndValue<'_>) -> String {
     let (kind, value) = (it.attr_type().as_bytes(), it.attr_value());
-    let known = NAMES.iter().find(|(known, _)| *known == kind);
-    let mut out = known.map_or_else(|| dotted(kind), |(_, name)| (*name).to_owned()) + "=";
-    let Some(text) = text(value) else {
+    let known = ATTRIBUTES.iter().find(|(known, _)| *known == kind);
+    let mut out = known.map_or_else(|| format_oid(kind), |(_, name)| (*name).to_owned()) + "=";
+    let Some(text) = decode_string(value) else {
         out.push('#');
         out.extend(value.to_der_vec().unwrap_or_default().iter().map(|byte| format!("{byte:02x}")));
         return out;
@@ -91,7 +91,7 @@ fn attribute(it: &AttributeTypeAndValue<'_>) -> String {
 }
 
 /// asn1-rs misprints the numbers of UUIDs, and those from 2.40 on.
-fn dotted(identifier: &[u8]) -> String {
+fn format_oid(identifier: &[u8]) -> String {
     let number = |bytes: &[u8]| bytes.iter().fold(0_u128, |number, byte| number << 7 | u128::from(byte & 0x7f));
     let mut numbers = identifier.split_inclusive(|byte| *byte < 0x80).map(number);
     let first = numbers.next().unwrap_or_default();

@@ -7,7 +7,7 @@ use std::process::Command;
 use super::*;
 
 /// `root` signs `between`, which signs `leaf`. `other` is self-signed.
-const PEOPLE: &str = r"
+const CREATE_CERTS: &str = r"
 ec='-newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes'
 printf 'basicConstraints=critical,CA:true\n' >ca.ext
 printf 'subjectAltName=DNS:localhost\n' >leaf.ext
@@ -19,18 +19,18 @@ openssl req $ec -subj /CN=leaf -keyout leaf.key -out leaf.csr
 openssl x509 -req -in leaf.csr -CA between.pem -CAkey between.key -set_serial 3 -days 30 -extfile leaf.ext -out leaf.pem
 ";
 
-fn make(directory: &Path, commands: &str) {
+fn run_script(directory: &Path, commands: &str) {
     let made = Command::new("sh").args(["-ec", commands]).current_dir(directory).output().unwrap();
     assert!(made.status.success(), "{commands}\n{}", String::from_utf8_lossy(&made.stderr));
 }
 
-fn identity(directory: &Path, certificate: &str, key: &str) -> Result<Vec<String>, String> {
+fn load_chain(directory: &Path, certificate: &str, key: &str) -> Result<Vec<String>, String> {
     let certified = certified(certificates(&directory.join(certificate))?, &directory.join(key))?;
     Ok(certified.cert.iter().map(|it| Facts::of(it).unwrap().name()).collect())
 }
 
 /// Asserts that a message contains no part of a key, neither as text nor as printed bytes.
-fn shows_nothing(directory: &Path, said: &str) {
+fn assert_no_key_leak(directory: &Path, said: &str) {
     for file in std::fs::read_dir(directory).unwrap() {
         let path = file.unwrap().path();
         let text = String::from_utf8_lossy(&std::fs::read(&path).unwrap()).into_owned();
@@ -42,9 +42,9 @@ fn shows_nothing(directory: &Path, said: &str) {
 }
 
 #[test]
-fn certificates_and_keys_are_read_in_the_forms_that_people_have() {
+fn common_pem_and_der_forms_are_read() {
     let directory = tempfile::tempdir().unwrap();
-    make(directory.path(), PEOPLE);
+    run_script(directory.path(), CREATE_CERTS);
     let chain = &["leaf", "between"][..];
     for (form, commands, names) in [
         ("as openssl writes them", "cat leaf.pem between.pem >c; cp leaf.key k", chain),
@@ -155,8 +155,8 @@ fn certificates_and_keys_are_read_in_the_forms_that_people_have() {
             &["leaf"],
         ),
     ] {
-        make(directory.path(), &format!("rm -f c k; {commands}"));
-        let read = identity(directory.path(), "c", "k");
+        run_script(directory.path(), &format!("rm -f c k; {commands}"));
+        let read = load_chain(directory.path(), "c", "k");
         assert_eq!(
             read.as_deref().map(|names| names.iter().map(String::as_str).collect::<Vec<_>>()),
             Ok(names.to_vec()),
@@ -166,9 +166,9 @@ fn certificates_and_keys_are_read_in_the_forms_that_people_have() {
 }
 
 #[test]
-fn useless_pem_is_refused_with_command() {
+fn unusable_pem_is_refused_with_remedy() {
     let directory = tempfile::tempdir().unwrap();
-    make(directory.path(), PEOPLE);
+    run_script(directory.path(), CREATE_CERTS);
     let key = |commands: &str| format!("cp leaf.pem c; {commands}");
     for (commands, wanted) in [
         (key("cp other.key k"), "does not match the certificate: `openssl pkey"),
@@ -212,17 +212,17 @@ fn useless_pem_is_refused_with_command() {
             "it is PKCS#7.",
         ),
     ] {
-        make(directory.path(), &format!("rm -f c k; {commands}"));
-        let said = identity(directory.path(), "c", "k").expect_err(&commands);
+        run_script(directory.path(), &format!("rm -f c k; {commands}"));
+        let said = load_chain(directory.path(), "c", "k").expect_err(&commands);
         assert!(said.contains(wanted), "{commands}: {said}");
-        shows_nothing(directory.path(), &said);
+        assert_no_key_leak(directory.path(), &said);
     }
 }
 
 #[test]
-fn the_commands_that_messages_name_make_what_serves() {
+fn suggested_commands_produce_usable_files() {
     let directory = tempfile::tempdir().unwrap();
-    make(directory.path(), PEOPLE);
+    run_script(directory.path(), CREATE_CERTS);
     for (made, command, certificate, key) in [
         (
             "openssl ec -in leaf.key -aes256 -passout pass:x -out FILE",
@@ -243,16 +243,16 @@ fn the_commands_that_messages_name_make_what_serves() {
             "out",
         ),
     ] {
-        make(directory.path(), &format!("rm -f FILE out; {made}; {command}"));
-        assert_eq!(identity(directory.path(), certificate, key), Ok(vec!["leaf".to_owned()]), "{command}");
+        run_script(directory.path(), &format!("rm -f FILE out; {made}; {command}"));
+        assert_eq!(load_chain(directory.path(), certificate, key), Ok(vec!["leaf".to_owned()]), "{command}");
     }
 }
 
 #[test]
-fn what_is_written_is_read_again() {
+fn written_pem_round_trips() {
     let directory = tempfile::tempdir().unwrap();
-    make(directory.path(), PEOPLE);
-    make(directory.path(), "cat leaf.pem root.pem >both.pem");
+    run_script(directory.path(), CREATE_CERTS);
+    run_script(directory.path(), "cat leaf.pem root.pem >both.pem");
     let both = certificates(&directory.path().join("both.pem")).unwrap();
     assert_eq!(write(&both), std::fs::read_to_string(directory.path().join("both.pem")).unwrap());
     assert_eq!(certificates_in(write(&both).into_bytes()).unwrap(), both);

@@ -38,7 +38,7 @@ impl Keys {
     #[must_use]
     pub fn explain(self, error: &io::Error) -> Option<String> {
         match error.get_ref()?.downcast_ref()? {
-            Error::InvalidCertificate(error) => Some(certificate(error, self)),
+            Error::InvalidCertificate(error) => Some(explain_certificate(error, self)),
             Error::InvalidMessage(_) => Some("the answer is not TLS: check the scheme and the port".to_owned()),
             _ => self.explain_alert(error),
         }
@@ -76,7 +76,7 @@ impl Keys {
     }
 }
 
-fn certificate(error: &CertificateError, Keys { ca, has_server_name, .. }: Keys) -> String {
+fn explain_certificate(error: &CertificateError, Keys { ca, has_server_name, .. }: Keys) -> String {
     let why = match error {
         CertificateError::UnknownIssuer | CertificateError::BadSignature => format!(
             "is from an unknown CA: set {ca} to a file with the certificate of its CA, or with the certificate itself"
@@ -93,7 +93,7 @@ fn certificate(error: &CertificateError, Keys { ca, has_server_name, .. }: Keys)
         CertificateError::NotValidForNameContext { expected, presented } => {
             let names: Vec<_> = presented.iter().map(|name| bare_name(name)).collect();
             let remedy = if has_server_name { "set tls_server_name to" } else { "let the address have" };
-            format!("is for {}, not for {}: {remedy} a name in it", shown(&names.join(", ")), expected.to_str())
+            format!("is for {}, not for {}: {remedy} a name in it", sanitize(&names.join(", ")), expected.to_str())
         }
         CertificateError::InvalidPurpose | CertificateError::InvalidPurposeContext { .. } => {
             "is not meant for servers: issue it with the extended key usage serverAuth".to_owned()
@@ -105,7 +105,7 @@ fn certificate(error: &CertificateError, Keys { ca, has_server_name, .. }: Keys)
         CertificateError::Other(other) if format!("{other:?}").contains("UnsupportedCertVersion") => format!(
             "has version 1, and so no names: issue it with a subjectAltName, or put the certificate itself into {ca}"
         ),
-        other => format!("cannot be verified ({}): issue a new one, or put it into {ca}", shown(&other.to_string())),
+        other => format!("cannot be verified ({}): issue a new one, or put it into {ca}", sanitize(&other.to_string())),
     };
     format!("the server's certificate {why}")
 }
@@ -116,6 +116,6 @@ fn bare_name(name: &str) -> &str {
 }
 
 /// Truncates and escapes the text of a server.
-fn shown(text: &str) -> String {
+fn sanitize(text: &str) -> String {
     text.chars().take(200).flat_map(char::escape_debug).collect()
 }

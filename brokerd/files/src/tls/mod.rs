@@ -19,7 +19,7 @@ use crate::pem;
 /// # Errors
 /// Names the unusable file and the reason.
 pub fn client(ca: &Path, own: Option<(&Path, &Path)>) -> Result<ClientConfig, String> {
-    presenting(pem::certificates(ca).and_then(trusting).map_err(named(ca))?, own)
+    with_client_cert(pem::certificates(ca).and_then(trusting).map_err(prefix_path(ca))?, own)
 }
 
 /// A special value for the CA path that selects [`unverified_client`]. The store's released settings type has no other
@@ -32,7 +32,7 @@ pub const ANY_CERTIFICATE: &str = "(any certificate)";
 /// # Errors
 /// Names the unusable file and the reason.
 pub fn unverified_client(own: Option<(&Path, &Path)>) -> Result<ClientConfig, String> {
-    presenting(config(Verifier::new(None)?)?, own)
+    with_client_cert(build_config(Verifier::new(None)?)?, own)
 }
 
 /// Trusts servers that have one of these certificates, or one issued by them.
@@ -40,24 +40,24 @@ pub fn unverified_client(own: Option<(&Path, &Path)>) -> Result<ClientConfig, St
 /// # Errors
 /// A message to be prefixed with the file name.
 pub fn trusting(certificates: Vec<CertificateDer<'static>>) -> Result<ClientConfig, String> {
-    config(Verifier::new(Some(certificates))?)
+    build_config(Verifier::new(Some(certificates))?)
 }
 
-fn config(verifier: Verifier) -> Result<ClientConfig, String> {
+fn build_config(verifier: Verifier) -> Result<ClientConfig, String> {
     let builder = ClientConfig::builder_with_provider(Arc::new(rustls::crypto::ring::default_provider()));
     let builder = builder.with_safe_default_protocol_versions().map_err(|error| error.to_string())?;
     Ok(builder.dangerous().with_custom_certificate_verifier(Arc::new(verifier)).with_no_client_auth())
 }
 
-fn presenting(mut config: ClientConfig, own: Option<(&Path, &Path)>) -> Result<ClientConfig, String> {
+fn with_client_cert(mut config: ClientConfig, own: Option<(&Path, &Path)>) -> Result<ClientConfig, String> {
     if let Some((certificate, key)) = own {
-        let chain = pem::certificates(certificate).map_err(named(certificate))?;
-        let own = pem::certified(chain, key).map_err(named(key))?;
+        let chain = pem::certificates(certificate).map_err(prefix_path(certificate))?;
+        let own = pem::certified(chain, key).map_err(prefix_path(key))?;
         config.client_auth_cert_resolver = Arc::new(SingleCertAndKey::from(own));
     }
     Ok(config)
 }
 
-fn named(path: &Path) -> impl Fn(String) -> String {
+fn prefix_path(path: &Path) -> impl Fn(String) -> String {
     move |why| format!("{} {why}", path.display())
 }

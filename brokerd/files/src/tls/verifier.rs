@@ -133,7 +133,7 @@ mod tests {
         params.self_signed(&rcgen::KeyPair::generate().unwrap()).unwrap()
     }
 
-    fn verdict(trusted: &rcgen::Certificate, presented: &rcgen::Certificate, name: &str, year: u64) -> String {
+    fn verify(trusted: &rcgen::Certificate, presented: &rcgen::Certificate, name: &str, year: u64) -> String {
         let verifier = Verifier::new(Some(vec![trusted.der().clone()])).unwrap();
         let now = UnixTime::since_unix_epoch(Duration::from_secs((year - 1970) * 365 * 86_400));
         match verifier.verify_server_cert(presented.der(), &[], &name.try_into().unwrap(), &[], now) {
@@ -156,7 +156,7 @@ mod tests {
             (&nameless, &nameless, "any", 2035, "has expired"),
             (&nameless, &named, "hub", 2025, "put the certificate itself into tls_ca"),
         ] {
-            let verdict = verdict(trusted, presented, name, year);
+            let verdict = verify(trusted, presented, name, year);
             assert!(verdict.contains(wanted), "{wanted}: {verdict}");
         }
     }

@@ -1,6 +1,6 @@
 #![allow(clippy::unwrap_used)]
 
-use super::{Survey, next, settled};
+use super::{PollResult, next_view, settled};
 use crate::view::{Departure, Replica, View};
 use crate::wire::Status;
 
@@ -24,7 +24,7 @@ fn link(all: &mut [Status]) {
 }
 
 fn decide(view: &View, statuses: &[Status]) -> Option<View> {
-    next(view, &Survey { statuses, is_patient: false }).inspect(|next| assert!(next.is_valid(), "{next:?}"))
+    next_view(view, &PollResult { statuses, awaits_links: false }).inspect(|next| assert!(next.is_valid(), "{next:?}"))
 }
 
 /// A serving cluster in which each store has 10 commits, and a replica on the next node.
@@ -68,7 +68,7 @@ fn silent_member_is_awaited_until_it_is_down() {
     let (view, mut all) = cluster(&["a", "b", "c"]);
     assert_eq!(decide(&view, &all[..2]), None);
     fail(&mut all, "c");
-    assert_eq!(next(&view, &Survey { statuses: &all, is_patient: true }), None);
+    assert_eq!(next_view(&view, &PollResult { statuses: &all, awaits_links: true }), None);
     let after = decide(&view, &all).unwrap();
     assert_eq!(importers(&after), [("c", "a")]);
     assert_eq!(after.store(all[1].store).unwrap().replica, None);
@@ -96,7 +96,7 @@ fn one_broken_link_fences_one_node() {
 }
 
 #[test]
-fn store_without_a_copy_is_offline_until_an_operator_removes_it() {
+fn store_without_replica_is_offline_until_removed() {
     let (view, mut all) = cluster(&["a", "b", "c", "d", "e"]);
     let b = fail(&mut all, "b");
     fail(&mut all, "c");
@@ -191,7 +191,7 @@ fn replicas_are_spread_in_any_order_of_joining() {
 }
 
 #[test]
-fn one_of_two_views_forced_at_once_wins() {
+fn concurrent_forced_views_have_one_winner() {
     let parent = View { cluster: 7, number: 4, round: 2, served_round: 2, ..View::default() };
     let [first, second] = [8, 9].map(|cluster| View { round: 3, ..super::forced(&parent, cluster) });
     assert!(first.follows(&second) && !second.follows(&first));
@@ -199,7 +199,7 @@ fn one_of_two_views_forced_at_once_wins() {
 }
 
 #[test]
-fn failed_node_joins_after_the_import_and_after_it_has_cleared_its_store() {
+fn failed_node_rejoins_after_import_and_clear() {
     let (view, mut all) = cluster(&["a", "b", "c"]);
     all.iter_mut().for_each(|status| status.can_seal = true);
     let failed = fail(&mut all, "c");

@@ -9,24 +9,24 @@ use std::task::Poll;
 
 use mqtt::{Message, MessageId, PacketId, Qos, Version};
 use store::{
-    Body, Claim, DiskReplicas, DiskSettings, Entry, Held, Op, Replicas, SessionHead, SessionRecord, Settings, Sid,
-    Store, StoreError, Stored,
+    Body, Claim, DiskReplicas, DiskSettings, Entry, Op, ReplicaStore, Replicas, SessionHead, SessionRecord, Settings,
+    Sid, Store, StoreError, Stored,
 };
 use tempfile::TempDir;
 
-use super::transfer::{PAGE, Transfer, is_moved};
+use super::transfer::{PAGE_SESSIONS, Transfer, is_moved};
 use crate::view::{StoreEntry, View};
 
 const STORE: u64 = 7;
-const AMPLE: u64 = 0;
-const SHORT: u64 = u64::MAX;
+const ENOUGH_SPACE: u64 = 0;
+const NO_SPACE: u64 = u64::MAX;
 
 /// Returns when all threads of the work have ended, as at the end of a process.
 fn run<T>(work: impl Future<Output = T>) -> T {
     tokio::runtime::Builder::new_current_thread().enable_time().build().unwrap().block_on(work)
 }
 
-fn replica(directory: &Path, reserve: u64) -> Arc<dyn Held> {
+fn replica(directory: &Path, reserve: u64) -> Arc<dyn ReplicaStore> {
     let settings = DiskSettings { reserve, memtable: 1 << 20, ..DiskSettings::new(directory.into()) };
     DiskReplicas { settings, is_durable: true }.open("replica").unwrap().into()
 }
@@ -81,7 +81,7 @@ type Sessions = Vec<(SessionHead, Vec<Stored>)>;
 /// The complete sessions, without what differs between stores.
 async fn sessions(store: &Store) -> Sessions {
     let mut found = Vec::new();
-    for head in store.scan_sessions(None, PAGE, true).await.unwrap().items {
+    for head in store.scan_sessions(None, PAGE_SESSIONS, true).await.unwrap().items {
         if head.record.is_some() {
             let messages = store.fetch(head.sid, 0, usize::MAX, usize::MAX).await.unwrap();
             found.push((SessionHead { sid: Sid(0), node: "".into(), ..head }, messages));
@@ -109,7 +109,7 @@ async fn failed_node() -> (TempDir, Sessions) {
         owner.write((2..50).flat_map(|seq| enqueue(sid, seq)).chain(state).collect()).await.unwrap();
     }
     let directory = tempfile::tempdir().unwrap();
-    let held = replica(directory.path(), AMPLE);
+    let held = replica(directory.path(), ENOUGH_SPACE);
     outgoing.start();
     while held.commits().is_none() {
         held.take(&outgoing.next().await, 0).unwrap();
@@ -117,10 +117,10 @@ async fn failed_node() -> (TempDir, Sessions) {
     (directory, sessions(&owner).await)
 }
 
-async fn import(own: &Store, held: &Arc<dyn Held>, cluster: u64) -> Result<Vec<SessionHead>, StoreError> {
+async fn import(own: &Store, held: &Arc<dyn ReplicaStore>, cluster: u64) -> Result<Vec<SessionHead>, StoreError> {
     let (mut transfer, mut imported) = (Transfer::begin(own, held, cluster, STORE).await?, Vec::new());
     transfer.copy_bodies().await?;
-    let mut heads = held.sessions(None, PAGE)?.items;
+    let mut heads = held.sessions(None, PAGE_SESSIONS)?.items;
     heads.retain_mut(|head| transfer.prepare(head));
     let plan = transfer.plan(transfer.claimer().claim(heads).await?, &mut imported)?;
     let result = transfer.copy_sessions(plan).await;
@@ -128,7 +128,7 @@ async fn import(own: &Store, held: &Arc<dyn Held>, cluster: u64) -> Result<Vec<S
 }
 
 async fn assert_imported(own: &Store, imported: Vec<SessionHead>, expected: &Sessions) {
-    let mut stored = own.scan_sessions(None, PAGE, true).await.unwrap().items;
+    let mut stored = own.scan_sessions(None, PAGE_SESSIONS, true).await.unwrap().items;
     stored.retain(|head| head.record.is_some());
     let unmarked =
         |heads: Vec<SessionHead>| Vec::from_iter(heads.into_iter().map(|head| SessionHead { node: "".into(), ..head }));
@@ -137,27 +137,31 @@ async fn assert_imported(own: &Store, imported: Vec<SessionHead>, expected: &Ses
 }
 
 #[test]
-fn replica_stays_whole_if_space_suffices() {
+fn replica_is_kept_if_space_suffices() {
     run(async {
         let (directory, expected) = failed_node().await;
-        let held = replica(directory.path(), AMPLE);
+        let held = replica(directory.path(), ENOUGH_SPACE);
         for name in ["own", "replaced"] {
             let own = store(directory.path(), name);
             assert_imported(&own, import(&own, &held, 1).await.unwrap(), &expected).await;
-            assert_eq!(own.scan_sessions(None, PAGE, false).await.unwrap().items.len(), 3, "the anchor is gone");
+            assert_eq!(
+                own.scan_sessions(None, PAGE_SESSIONS, false).await.unwrap().items.len(),
+                3,
+                "the anchor is gone"
+            );
         }
     });
 }
 
 #[test]
-fn imported_sessions_count_only_after_their_store_has_left_the_view() {
+fn import_counts_once_source_leaves_view() {
     run(async {
         let (directory, _) = failed_node().await;
         let own = store(directory.path(), "own");
-        import(&own, &replica(directory.path(), AMPLE), 1).await.unwrap();
-        let heads = own.scan_sessions(None, PAGE, false).await.unwrap().items;
+        import(&own, &replica(directory.path(), ENOUGH_SPACE), 1).await.unwrap();
+        let heads = own.scan_sessions(None, PAGE_SESSIONS, false).await.unwrap().items;
         let whole = |stores: Vec<StoreEntry>| {
-            let is_whole = super::is_whole(&View { cluster: 1, stores, ..View::default() });
+            let is_whole = super::complete_filter(&View { cluster: 1, stores, ..View::default() });
             heads.iter().filter(|head| is_whole(head)).count()
         };
         assert_eq!(whole(vec![StoreEntry { id: STORE, ..StoreEntry::default() }]), 0, "the importer has failed");
@@ -178,7 +182,7 @@ fn move_deletes_the_files_of_the_replica() {
         let (directory, _) = failed_node().await;
         let (path, tables) = (directory.path(), directory.path().join("replica/keyspaces"));
         assert!(bytes_in(&tables) > 4 << 20);
-        import(&store(path, "own"), &replica(path, SHORT), 1).await.unwrap();
+        import(&store(path, "own"), &replica(path, NO_SPACE), 1).await.unwrap();
         assert!(bytes_in(&tables) < 1 << 20);
     });
 }
@@ -188,10 +192,10 @@ fn interrupted_move_continues() {
     let (directory, expected) = run(failed_node());
     // Each process gets further than the one before, and has another cluster id, as after a forced view.
     let is_complete = |commits: &u64| {
-        let (own, held) = (store(directory.path(), "own"), replica(directory.path(), SHORT));
+        let (own, held) = (store(directory.path(), "own"), replica(directory.path(), NO_SPACE));
         assert_eq!(held.commits(), Some(3));
         run(async {
-            let mut left = own.scan_sessions(None, PAGE, false).await.unwrap().items;
+            let mut left = own.scan_sessions(None, PAGE_SESSIONS, false).await.unwrap().items;
             left.retain(|head| !held.moved().is_some_and(|moved| is_moved(head, STORE, moved)));
             own.write(left.iter().map(|head| Op::DropSession { sid: head.sid, epoch: 1 }).collect()).await.unwrap();
             let mut work = pin!(import(&own, &held, *commits));
@@ -212,7 +216,7 @@ fn interrupted_move_continues() {
 fn second_move_drops_replayed_messages_and_ended_sessions() {
     run(async {
         let (directory, mut expected) = failed_node().await;
-        let (own, held) = (store(directory.path(), "own"), replica(directory.path(), SHORT));
+        let (own, held) = (store(directory.path(), "own"), replica(directory.path(), NO_SPACE));
         let first = import(&own, &held, 1).await.unwrap();
         assert!(held.entries((Sid(0), 0), Sid(9), 1).unwrap().is_empty());
         own.write(enqueue(first[0].sid, 51)).await.unwrap();
@@ -227,10 +231,10 @@ fn replica_is_stale_without_its_moved_messages() {
     run(async {
         let (directory, _) = failed_node().await;
         let path = directory.path();
-        import(&store(path, "own"), &replica(path, SHORT), 1).await.unwrap();
+        import(&store(path, "own"), &replica(path, NO_SPACE), 1).await.unwrap();
         let own = store(path, "replaced");
-        assert!(matches!(import(&own, &replica(path, SHORT), 1).await, Err(StoreError::Damaged(..))));
-        let held = replica(path, SHORT);
+        assert!(matches!(import(&own, &replica(path, NO_SPACE), 1).await, Err(StoreError::Damaged(..))));
+        let held = replica(path, NO_SPACE);
         assert_eq!(held.commits(), Some(0));
         assert_eq!(import(&own, &held, 1).await.unwrap().len(), 3, "as the last resort, it still has the sessions");
     });

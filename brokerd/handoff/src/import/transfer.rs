@@ -6,13 +6,15 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use mqtt::Qos;
-use store::{Batch, Body, Claim, Commit, Entry, Held, Moved, Op, SessionHead, Sid, Store, StoreError, Survives};
+use store::{
+    Batch, Body, Claim, Commit, Entry, Moved, Op, ReplicaStore, SessionHead, Sid, Store, StoreError, Survives,
+};
 use tokio::time::{Instant, sleep};
 
 use crate::timeouts;
 
 /// The sessions that are read and claimed at a time.
-pub(super) const PAGE: usize = 1000;
+pub(super) const PAGE_SESSIONS: usize = 1000;
 /// The limits of a commit, because the workers' commits wait behind it. A larger message gets its own commit.
 const WRITE_OPS: usize = 4096;
 const WRITE_BYTES: usize = 1 << 20;
@@ -46,7 +48,7 @@ pub(super) async fn moved_sessions(
 ) -> Result<Vec<SessionHead>, StoreError> {
     let (mut found, mut after) = (Vec::new(), None);
     loop {
-        let page = own.scan_sessions(after, PAGE, with_queues).await?;
+        let page = own.scan_sessions(after, PAGE_SESSIONS, with_queues).await?;
         found.extend(page.items.into_iter().filter(|head| is_moved(head, store, moved)));
         after = page.next.filter(|next| *next < moved.target);
         if after.is_none() {
@@ -55,9 +57,9 @@ pub(super) async fn moved_sessions(
     }
 }
 
-pub(crate) async fn read<T: Send + 'static>(
-    held: &Arc<dyn Held>,
-    read: impl FnOnce(&dyn Held) -> Result<T, StoreError> + Send + 'static,
+pub(crate) async fn read_replica<T: Send + 'static>(
+    held: &Arc<dyn ReplicaStore>,
+    read: impl FnOnce(&dyn ReplicaStore) -> Result<T, StoreError> + Send + 'static,
 ) -> Result<T, StoreError> {
     let held = held.clone();
     brokerd_base::blocking(move || read(&*held)).await.map_err(|aborted| StoreError::Down(aborted.to_string()))?
@@ -76,7 +78,7 @@ pub(super) struct Claimer<'a> {
     own: &'a Store,
     mark: Box<str>,
     /// The clients that an interrupted transfer has claimed.
-    earlier: BTreeSet<Box<str>>,
+    resumed: BTreeSet<Box<str>>,
 }
 
 /// Prepared sessions, and the numbers of the new ones among them.
@@ -87,7 +89,7 @@ pub(super) struct Claimed {
 
 impl Claimer<'_> {
     pub(super) async fn claim(&self, heads: Vec<SessionHead>) -> Result<Claimed, StoreError> {
-        let new = heads.iter().filter(|head| !self.earlier.contains(&head.client_id));
+        let new = heads.iter().filter(|head| !self.resumed.contains(&head.client_id));
         let claims = new.map(|head| claim(head.client_id.clone(), head.epoch, &self.mark)).collect();
         Ok(Claimed { sids: self.own.claim_many(claims).await?, heads })
     }
@@ -103,16 +105,16 @@ pub(super) struct Plan {
 
 pub(super) struct Transfer<'a> {
     own: &'a Store,
-    held: &'a Arc<dyn Held>,
+    replica: &'a Arc<dyn ReplicaStore>,
     mark: Box<str>,
     /// How far the wall clock of the replica is ahead.
-    ahead: i64,
+    clock_offset: i64,
     /// A session without a record, and its last entry. It refers to all shared messages, which would otherwise be
     /// deleted before their queues arrive. It also proves that this store is the target of the moved messages.
     anchor: (Sid, u64),
     /// The sessions of an interrupted transfer, by client id, and the last session of the replica that it has reached.
-    earlier: BTreeMap<Box<str>, SessionHead>,
-    reached: Sid,
+    resumed: BTreeMap<Box<str>, SessionHead>,
+    last_source: Sid,
     is_moving: bool,
     /// What the local store has committed, and how many bytes of that the replica still has.
     copied: Moved,
@@ -122,11 +124,11 @@ pub(super) struct Transfer<'a> {
 impl<'a> Transfer<'a> {
     pub(super) async fn begin(
         own: &'a Store,
-        held: &'a Arc<dyn Held>,
+        held: &'a Arc<dyn ReplicaStore>,
         cluster: u64,
         store: u64,
     ) -> Result<Self, StoreError> {
-        let (ahead, is_short) = read(held, |held| Ok((held.seal()?, held.is_short_of_space()))).await?;
+        let (ahead, is_short) = read_replica(held, |held| Ok((held.seal()?, held.is_short_of_space()))).await?;
         let (moved, is_stale) = (held.moved(), held.commits() == Some(0));
         let mut earlier = BTreeMap::new();
         if let Some(moved) = moved {
@@ -136,7 +138,7 @@ impl<'a> Transfer<'a> {
         let anchor = match earlier.remove(&anchor_name(store)) {
             Some(head) => (head.sid, last_message(&head)),
             None if moved.is_some() && !is_stale => {
-                read(held, |held| held.set_stale()).await?;
+                read_replica(held, |held| held.set_stale()).await?;
                 let why = "the store of this node has lost the messages that an interrupted import had moved there";
                 return Err(StoreError::Damaged("the replica".into(), why.into()));
             }
@@ -148,18 +150,29 @@ impl<'a> Transfer<'a> {
         let reached = if is_stale { Sid::default() } else { copied.entry.0 };
         let is_moving = moved.is_some() || is_short && own.caps().survives != Survives::Nothing;
         let mark = import_mark(cluster, store);
-        Ok(Self { own, held, mark, ahead, anchor, earlier, reached, is_moving, copied, unreleased: 0 })
+        Ok(Self {
+            own,
+            replica: held,
+            mark,
+            clock_offset: ahead,
+            anchor,
+            resumed: earlier,
+            last_source: reached,
+            is_moving,
+            copied,
+            unreleased: 0,
+        })
     }
 
     /// Converts a time of the replica to this node's wall clock.
-    pub(super) const fn here(&self, at: u64) -> u64 {
-        at.saturating_add_signed(self.ahead.saturating_neg())
+    pub(super) const fn local_time(&self, at: u64) -> u64 {
+        at.saturating_add_signed(self.clock_offset.saturating_neg())
     }
 
     /// Copies the shared messages. Call this before [`Self::copy_sessions`].
     pub(super) async fn copy_bodies(&mut self) -> Result<(), StoreError> {
-        let held = self.held;
-        let read_page = |after| read(held, move |held| held.bodies(after, WRITE_BYTES / 2));
+        let held = self.replica;
+        let read_page = |after| read_replica(held, move |held| held.bodies(after, WRITE_BYTES / 2));
         let mut page = read_page(self.copied.body).await?;
         while let Some(&(last, _)) = page.last() {
             let mut ops = Vec::with_capacity(2 * page.len());
@@ -186,8 +199,8 @@ impl<'a> Transfer<'a> {
     /// Converts the times of a session, and adds the entries that an interrupted transfer has moved. Returns false if the
     /// session has ended since, or has lost against another one.
     pub(super) fn prepare(&self, head: &mut SessionHead) -> bool {
-        head.queue.iter_mut().for_each(|waiting| waiting.expires_at = waiting.expires_at.map(|at| self.here(at)));
-        let earlier = self.earlier.get(&head.client_id);
+        head.queue.iter_mut().for_each(|waiting| waiting.expires_at = waiting.expires_at.map(|at| self.local_time(at)));
+        let earlier = self.resumed.get(&head.client_id);
         if let Some(earlier) = earlier {
             let last = last_message(earlier);
             head.queue.retain(|waiting| waiting.is_released || waiting.seq > last);
@@ -197,14 +210,14 @@ impl<'a> Transfer<'a> {
             head.epoch = earlier.epoch;
         }
         if let Some(record) = &mut head.record {
-            record.detached_at = record.detached_at.map(|at| self.here(at));
+            record.detached_at = record.detached_at.map(|at| self.local_time(at));
             record.next_seq = record.next_seq.max(head.queue.last().map_or(0, |last| last.seq.saturating_add(1)));
         }
-        earlier.is_some() || head.sid > self.reached
+        earlier.is_some() || head.sid > self.last_source
     }
 
     pub(super) fn claimer(&self) -> Claimer<'a> {
-        Claimer { own: self.own, mark: self.mark.clone(), earlier: self.earlier.keys().cloned().collect() }
+        Claimer { own: self.own, mark: self.mark.clone(), resumed: self.resumed.keys().cloned().collect() }
     }
 
     /// Adds claimed sessions to `imported` under their ids in the local store. Returns what is left to write for them.
@@ -216,7 +229,7 @@ impl<'a> Transfer<'a> {
         let mut sids = sids.into_iter();
         let (mut states, mut records, mut targets) = (Vec::new(), Vec::with_capacity(heads.len()), BTreeMap::new());
         for head in heads {
-            let (earlier, epoch) = (self.earlier.remove(&head.client_id), head.epoch);
+            let (earlier, epoch) = (self.resumed.remove(&head.client_id), head.epoch);
             let Some(sid) = earlier.as_ref().map(|earlier| earlier.sid).or_else(|| sids.next()) else {
                 return Err(StoreError::Damaged("the replica".into(), "a client has two sessions".into()));
             };
@@ -245,14 +258,14 @@ impl<'a> Transfer<'a> {
 
     async fn copy_queues(&mut self, targets: &BTreeMap<Sid, Target>) -> Result<(), StoreError> {
         let (Some(&first), Some(&last)) = (targets.keys().next(), targets.keys().next_back()) else { return Ok(()) };
-        let held = self.held;
-        let read_page = |after| read(held, move |held| held.entries(after, last, WRITE_BYTES));
+        let held = self.replica;
+        let read_page = |after| read_replica(held, move |held| held.entries(after, last, WRITE_BYTES));
         let mut page = read_page((first, 0)).await?;
         while let Some(end) = page.last().map(|(source, seq, _)| (*source, *seq)) {
             let (mut ops, mut copied) = (Vec::with_capacity(page.len()), self.copied);
             for (source, seq, mut entry) in page {
                 if let Some(&Target { sid, epoch, .. }) = targets.get(&source).filter(|target| seq > target.after) {
-                    entry.expires_at = entry.expires_at.map(|at| self.here(at));
+                    entry.expires_at = entry.expires_at.map(|at| self.local_time(at));
                     ops.push(Op::Enqueue { sid, epoch, seq, entry });
                     (copied.entry, copied.target) = ((source, seq), copied.target.max(sid));
                 }
@@ -295,13 +308,13 @@ impl<'a> Transfer<'a> {
 
     /// Other writers may fill the disk, and a compaction does so for a moment. The replica then has to make space.
     async fn commit(&mut self, ops: Vec<Op>) -> Result<(), StoreError> {
-        let deadline = Instant::now() + timeouts::SPACE;
+        let deadline = Instant::now() + timeouts::DISK_SPACE;
         while ops.iter().any(Op::grows) && Instant::now() < deadline {
             match commit(self.own, ops.clone()).await {
                 Err(StoreError::Full) => self.is_moving = true,
                 result => return result,
             }
-            if self.unreleased > 0 || self.held.moved().is_some() {
+            if self.unreleased > 0 || self.replica.moved().is_some() {
                 self.release().await?;
             }
             sleep(timeouts::TICK).await;
@@ -310,12 +323,12 @@ impl<'a> Transfer<'a> {
     }
 
     async fn release(&mut self) -> Result<(), StoreError> {
-        if self.held.moved().is_none() {
+        if self.replica.moved().is_none() {
             tracing::warn!("the disk has no space for a copy of the replica: moving its messages instead");
         }
         let copied = self.copied;
         self.unreleased = 0;
-        read(self.held, move |held| held.release(copied)).await
+        read_replica(self.replica, move |held| held.release(copied)).await
     }
 
     /// Deletes the transfer's temporary state. `result` is the result of the copy.
@@ -323,11 +336,11 @@ impl<'a> Transfer<'a> {
         if result.is_ok() && self.is_moving && self.unreleased > 0 {
             self.release().await?;
         }
-        if self.held.moved().is_none() {
+        if self.replica.moved().is_none() {
             return result.and(self.own.write(vec![Op::DropSession { sid: self.anchor.0, epoch: ANCHOR_EPOCH }]).await);
         }
         result?;
-        let losers = self.earlier.values().map(|head| Op::DropSession { sid: head.sid, epoch: head.epoch }).collect();
+        let losers = self.resumed.values().map(|head| Op::DropSession { sid: head.sid, epoch: head.epoch }).collect();
         self.write(losers).await
     }
 }

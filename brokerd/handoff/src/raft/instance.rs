@@ -14,7 +14,7 @@ use crate::timeouts;
 
 /// Holds the node's only instance.
 #[derive(Default)]
-pub(crate) struct Slot(Mutex<Option<Arc<Instance>>>);
+pub(crate) struct InstanceSlot(Mutex<Option<Arc<Instance>>>);
 
 pub(super) struct Instance {
     pub(super) raft: Raft,
@@ -24,7 +24,7 @@ pub(super) struct Instance {
     pub(super) election_timeout: Mutex<Duration>,
 }
 
-impl Slot {
+impl InstanceSlot {
     /// `None` if the node has another group or directory, or cannot save.
     pub(super) async fn get(&self, handoff: &Arc<Handoff>, group: u64, directory: u64) -> Option<Arc<Instance>> {
         let mut slot = self.0.lock().await;

@@ -13,7 +13,7 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
-pub(super) use self::instance::Slot;
+pub(super) use self::instance::InstanceSlot;
 pub(super) use self::quorum::{Quorum, Report};
 pub(super) use self::storage::Stored;
 use super::view::View;

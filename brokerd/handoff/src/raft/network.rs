@@ -19,7 +19,7 @@ use crate::node::Handoff;
 use crate::{timeouts, wire};
 
 /// A higher term or index could overflow.
-const MAX_COUNT: u64 = u64::MAX / 2;
+const MAX_TERM_OR_INDEX: u64 = u64::MAX / 2;
 
 #[derive(Serialize, Deserialize)]
 pub(super) struct Request {
@@ -49,8 +49,8 @@ impl Call {
     /// openraft trusts its peers, and asserts these properties.
     fn is_valid(&self) -> bool {
         let is_from = |vote: &VoteOf<Types>, id: Option<LogIdOf<Types>>| {
-            vote.leader_id.term < MAX_COUNT
-                && id.is_none_or(|id| id.index < MAX_COUNT && id.leader_id <= vote.leader_id)
+            vote.leader_id.term < MAX_TERM_OR_INDEX
+                && id.is_none_or(|id| id.index < MAX_TERM_OR_INDEX && id.leader_id <= vote.leader_id)
         };
         let has_voters = |membership: &Membership<u64, String>| {
             let sets = membership.get_joint_config();
@@ -93,22 +93,22 @@ impl Handoff {
                     // A coordinator has found no usable leader, so the election need not wait for the lease of the last
                     // one. That lease only protects reads, and nobody reads from Raft.
                     request.leadership_transfer_from = Some(raft.metrics().borrow().vote);
-                    wire::json(wire::RAFT, &raft.vote(request).await.ok()?)
+                    wire::encode_json(wire::RAFT, &raft.vote(request).await.ok()?)
                 }
                 Call::Append(request) => {
                     let result = raft.append_entries(request).await.ok()?.map_err(|error| match error {
                         AppendError::Conflict { log_id, .. } => Refusal::Conflict(log_id),
                         AppendError::HigherVote(vote) => Refusal::HigherVote(vote),
                     });
-                    wire::json(wire::RAFT, &result)
+                    wire::encode_json(wire::RAFT, &result)
                 }
                 Call::Snapshot(vote, meta, chosen) => {
                     let snapshot = Snapshot { meta, snapshot: *chosen };
-                    wire::json(wire::RAFT, &raft.install_full_snapshot(vote, snapshot).await.ok()?)
+                    wire::encode_json(wire::RAFT, &raft.install_full_snapshot(vote, snapshot).await.ok()?)
                 }
                 Call::Submit(next, nodes) => {
                     *instance.peers.names.lock() = nodes;
-                    wire::json(wire::RAFT, &instance.decide(group, *next).await?)
+                    wire::encode_json(wire::RAFT, &instance.decide(group, *next).await?)
                 }
             })
         };
@@ -150,9 +150,10 @@ pub(super) struct Peer {
 }
 
 impl Peer {
-    async fn ask<T: DeserializeOwned>(&self, call: Call) -> Result<T, Unreachable<Types>> {
+    async fn send<T: DeserializeOwned>(&self, call: Call) -> Result<T, Unreachable<Types>> {
         let silent = || Unreachable::new(&io::Error::other("no answer"));
-        let request = wire::json(wire::RAFT, &Request { group: self.peers.group, directory: self.directory, call });
+        let request =
+            wire::encode_json(wire::RAFT, &Request { group: self.peers.group, directory: self.directory, call });
         let name = self.peers.names.lock().get(&self.directory).unwrap_or(&self.name).clone();
         let handoff = self.peers.handoff.upgrade().ok_or_else(silent)?;
         let answer = handoff.parts.network.ask(&name, request, timeouts::REQUEST).await;
@@ -168,7 +169,7 @@ impl RaftNetworkV2<Types> for Peer {
         request: AppendEntriesRequest<Types>,
         _: RPCOption,
     ) -> Result<AppendResult<Types>, RPCError<Types>> {
-        let result: Result<_, Refusal> = self.ask(Call::Append(request)).await?;
+        let result: Result<_, Refusal> = self.send(Call::Append(request)).await?;
         Ok(result.map_err(|refusal| match refusal {
             Refusal::Conflict(log_id) => AppendError::Conflict { log_id, hint: None },
             Refusal::HigherVote(vote) => AppendError::HigherVote(vote),
@@ -180,7 +181,7 @@ impl RaftNetworkV2<Types> for Peer {
         request: VoteRequest<Types>,
         _: RPCOption,
     ) -> Result<VoteResponse<Types>, RPCError<Types>> {
-        Ok(self.ask(Call::Vote(request)).await?)
+        Ok(self.send(Call::Vote(request)).await?)
     }
 
     async fn full_snapshot(
@@ -190,6 +191,6 @@ impl RaftNetworkV2<Types> for Peer {
         _: impl Future<Output = ReplicationClosed> + OptionalSend + 'static,
         _: RPCOption,
     ) -> Result<SnapshotResponse<Types>, StreamingError<Types>> {
-        Ok(self.ask(Call::Snapshot(vote, snapshot.meta, Box::new(snapshot.snapshot))).await?)
+        Ok(self.send(Call::Snapshot(vote, snapshot.meta, Box::new(snapshot.snapshot))).await?)
     }
 }

@@ -43,18 +43,19 @@ impl<'a> Quorum<'a> {
     /// Whether enough voters have answered, and one of them has the view in its log.
     pub(crate) fn is_present(&self) -> bool {
         let is_complete = |report: &Report| report.voters.iter().all(|set| self.is_majority(set, |_, _| true));
-        self.longest().is_some_and(is_complete) || self.current().any(|(_, own)| self.can_win(own, |_, _| true))
+        self.longest_log().is_some_and(is_complete)
+            || self.current_logs().any(|(_, own)| self.can_win(own, |_, _| true))
     }
 
     pub(crate) fn has_other_voters(&self) -> bool {
-        self.current().any(|(_, report)| report.has_other_voters(self.view))
+        self.current_logs().any(|(_, report)| report.has_other_voters(self.view))
     }
 
     /// The voters of the longest log that the view lacks.
     pub(crate) fn new_voters(&self) -> impl Iterator<Item = &'a String> {
         // The view has the present name of a directory.
         let is_new = |id: u64| self.view.members.iter().chain(&self.view.witnesses).all(|it| it.directory != id);
-        let all = self.longest().into_iter().flat_map(|report| &report.voters).flatten();
+        let all = self.longest_log().into_iter().flat_map(|report| &report.voters).flatten();
         all.filter(move |(id, _)| is_new(**id)).map(|(_, name)| name)
     }
 
@@ -71,12 +72,12 @@ impl<'a> Quorum<'a> {
             let era = own.last_entry.map(|(term, leader, _)| (term, leader));
             (era, own.has_led, own.last_entry, next.contains_key(&node.directory), Reverse(&node.name))
         };
-        self.current().filter(can_lead).max_by_key(rank).map(|(node, _)| node)
+        self.current_logs().filter(can_lead).max_by_key(rank).map(|(node, _)| node)
     }
 
     pub(super) fn is_restarted_sole_voter(&self, node: &Status) -> bool {
         let mut ids = node.raft.iter().flat_map(|report| &report.voters).flat_map(Nodes::keys);
-        self.view.process(&node.name, node.generation).is_none() && ids.all(|id| *id == node.directory)
+        self.view.find_process(&node.name, node.generation).is_none() && ids.all(|id| *id == node.directory)
     }
 
     pub(super) fn nodes(&self) -> Nodes {
@@ -93,12 +94,12 @@ impl<'a> Quorum<'a> {
     }
 
     /// A log without the view is outdated, and so are its voters.
-    fn current(&self) -> impl Iterator<Item = (&'a Status, &'a Report)> {
+    fn current_logs(&self) -> impl Iterator<Item = (&'a Status, &'a Report)> {
         self.reports().filter(|(_, report)| report.newest_view >= self.view.number)
     }
 
-    fn longest(&self) -> Option<&'a Report> {
-        self.current().map(|(_, report)| report).max_by_key(|report| report.last_entry)
+    fn longest_log(&self) -> Option<&'a Report> {
+        self.current_logs().map(|(_, report)| report).max_by_key(|report| report.last_entry)
     }
 
     fn can_win(&self, own: &Report, follows: impl Fn(&Status, &Report) -> bool) -> bool {

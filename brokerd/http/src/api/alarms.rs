@@ -8,12 +8,12 @@ use proto::admin::node_question::Question;
 use proto::admin::{Alarm, Nothing};
 use serde::Serialize;
 
-use super::time::{At, known};
-use crate::answer::{Answer, Refusal};
+use super::time::{Timestamp, nonzero};
+use crate::answer::{Answer, ApiError};
 use crate::call::Call;
-use crate::list::Gathering;
-use crate::listings::Asked;
-use crate::node::{Node, Whom};
+use crate::list::JsonRows;
+use crate::listings::PageRequest;
+use crate::node::{Node, Target};
 
 pub(super) const FILTERS: &[&str] = &["page", "limit", "_page", "_limit", "activated"];
 
@@ -25,9 +25,9 @@ struct Row<'a> {
     details: Details<'a>,
     /// In milliseconds.
     duration: u64,
-    activate_at: At,
+    activate_at: Timestamp,
     #[serde(skip_serializing_if = "Option::is_none")]
-    deactivate_at: Option<At>,
+    deactivate_at: Option<Timestamp>,
 }
 
 #[derive(Serialize)]
@@ -55,14 +55,14 @@ fn row<'a>(node: &'a str, alarm: &'a Alarm, now: u64) -> Row<'a> {
             remedy: &alarm.remedy,
         },
         duration: until.saturating_sub(alarm.since),
-        activate_at: At(alarm.since),
-        deactivate_at: known(alarm.until),
+        activate_at: Timestamp(alarm.since),
+        deactivate_at: nonzero(alarm.until),
     }
 }
 
-pub(super) async fn list(node: &Node, call: &Call) -> Result<Answer, Refusal> {
-    let asked = Asked::of("alarms", call)?;
-    if let Some(page) = node.listings.again(&asked) {
+pub(super) async fn list(node: &Node, call: &Call) -> Result<Answer, ApiError> {
+    let asked = PageRequest::parse("alarms", call)?;
+    if let Some(page) = node.listings.cached_page(&asked) {
         return Ok(page);
     }
     let question = if call.flag("activated")?.unwrap_or(true) {
@@ -70,12 +70,12 @@ pub(super) async fn list(node: &Node, call: &Call) -> Result<Answer, Refusal> {
     } else {
         Question::PastAlarms(Nothing {})
     };
-    let mut gathering = Gathering::default();
-    for (of, said) in node.ask(question, Whom::All).await? {
+    let mut gathering = JsonRows::default();
+    for (of, said) in node.ask(question, Target::All).await? {
         let Said::Alarms(alarms) = said else { continue };
         for alarm in &alarms.rows {
             gathering.push(row(&of, alarm, wall_millis()))?;
         }
     }
-    Ok(node.listings.first(&asked, gathering))
+    Ok(node.listings.new_page(&asked, gathering))
 }

@@ -6,11 +6,11 @@ use proto::admin::{AuditRow, ListQuestion, Select};
 use serde::Serialize;
 use serde_json::{Value, json};
 
-use super::time::{self, At};
-use crate::answer::{Answer, Refusal};
-use crate::call::{Call, shown};
+use super::time::{self, Timestamp};
+use crate::answer::{Answer, ApiError};
+use crate::call::{Call, excerpt};
 use crate::list::Page;
-use crate::node::{Node, Whom};
+use crate::node::{Node, Target};
 
 pub(super) const FILTERS: &[&str] = &[
     "page",
@@ -33,11 +33,11 @@ pub(super) const FILTERS: &[&str] = &[
     "subject",
 ];
 /// Limit for rows in memory while finding the newest.
-const LIMIT: u64 = 100_000;
+const MAX_ROWS: u64 = 100_000;
 
 #[derive(Debug, PartialEq, Serialize)]
 struct Row<'a> {
-    created_at: At,
+    created_at: Timestamp,
     node: &'a str,
     /// `cli`, `rest_api` or `dashboard`.
     from: &'static str,
@@ -66,7 +66,7 @@ fn row<'a>(node: &'a str, row: &'a AuditRow) -> Row<'a> {
     };
     let first = operation.trim_start_matches('/').split(['/', ' ']).next().unwrap_or_default();
     Row {
-        created_at: At(row.at),
+        created_at: Timestamp(row.at),
         node,
         from: match row.by.as_str() {
             "page" => "dashboard",
@@ -95,21 +95,21 @@ struct Filter {
     /// A condition for the nodes, because they know all names in a bulk change.
     subject: Option<String>,
     status: Option<u32>,
-    at: (Option<u64>, Option<u64>),
-    took: (Option<u64>, Option<u64>),
+    created: (Option<u64>, Option<u64>),
+    duration: (Option<u64>, Option<u64>),
 }
 
 impl Filter {
-    fn of(call: &Call) -> Result<Self, Refusal> {
+    fn parse(call: &Call) -> Result<Self, ApiError> {
         let mut texts = Vec::new();
         for name in ["from", "source", "source_ip", "operation_id", "operation_type", "operation_result", "http_method"]
         {
-            texts.extend(call.one(name)?.map(|value| (name, value.to_owned())));
+            texts.extend(call.param(name)?.map(|value| (name, value.to_owned())));
         }
-        let known = |name: &str, values: &[&str]| match call.one(name)? {
+        let known = |name: &str, values: &[&str]| match call.param(name)? {
             Some(value) if !values.contains(&value) => {
-                let why = format!("`{name}` must be one of {}, not `{}`", values.join(", "), shown(value));
-                Err(Refusal::parameter(why))
+                let why = format!("`{name}` must be one of {}, not `{}`", values.join(", "), excerpt(value));
+                Err(ApiError::bad_param(why))
             }
             _ => Ok(()),
         };
@@ -120,21 +120,21 @@ impl Filter {
         let took = |name| call.parsed(name, "a number of milliseconds");
         Ok(Self {
             texts,
-            subject: call.one("subject")?.map(condition).transpose()?,
+            subject: call.param("subject")?.map(condition).transpose()?,
             status: call.parsed("http_status_code", "a number")?,
-            at: (at("gte_created_at")?, at("lte_created_at")?),
-            took: (took("gte_duration_ms")?, took("lte_duration_ms")?),
+            created: (at("gte_created_at")?, at("lte_created_at")?),
+            duration: (took("gte_duration_ms")?, took("lte_duration_ms")?),
         })
     }
 
     /// Whether the nodes can check all conditions.
-    const fn is_of_time(&self) -> bool {
-        self.texts.is_empty() && self.status.is_none() && self.took.0.is_none() && self.took.1.is_none()
+    const fn runs_on_nodes(&self) -> bool {
+        self.texts.is_empty() && self.status.is_none() && self.duration.0.is_none() && self.duration.1.is_none()
     }
 
     fn select(&self) -> Vec<String> {
         let at = |sign, at: Option<u64>| at.map(|at| format!("at{sign}{}", proto::time::rfc3339(at)));
-        at(">=", self.at.0).into_iter().chain(at("<=", self.at.1)).chain(self.subject.clone()).collect()
+        at(">=", self.created.0).into_iter().chain(at("<=", self.created.1)).chain(self.subject.clone()).collect()
     }
 
     fn matches(&self, row: &Row<'_>) -> bool {
@@ -155,30 +155,30 @@ impl Filter {
         };
         self.texts.iter().all(is_same)
             && self.status.is_none_or(|status| row.http_status_code == Some(status))
-            && is_in(self.at, row.created_at.0)
-            && is_in(self.took, row.duration_ms)
+            && is_in(self.created, row.created_at.0)
+            && is_in(self.duration, row.duration_ms)
     }
 }
 
 /// A condition in the syntax of `brokerctl audit list --filter`.
-fn condition(subject: &str) -> Result<String, Refusal> {
+fn condition(subject: &str) -> Result<String, ApiError> {
     let quote = ['"', '\''].into_iter().find(|quote| !subject.contains(*quote));
     let quote = quote
-        .ok_or_else(|| Refusal::parameter("`subject` contains both kinds of quotes: replace one of them with *"))?;
+        .ok_or_else(|| ApiError::bad_param("`subject` contains both kinds of quotes: replace one of them with *"))?;
     Ok(format!("subject={quote}{subject}{quote}"))
 }
 
-pub(super) async fn list(node: &Node, call: &Call) -> Result<Answer, Refusal> {
-    let (page, filter) = (Page::of(call)?, Filter::of(call)?);
-    if page.end() > LIMIT {
-        return Err(Refusal::parameter(format!(
-            "`page` must end within {LIMIT} rows: find older ones with `lte_created_at`"
+pub(super) async fn list(node: &Node, call: &Call) -> Result<Answer, ApiError> {
+    let (page, filter) = (Page::parse(call)?, Filter::parse(call)?);
+    if page.end() > MAX_ROWS {
+        return Err(ApiError::bad_param(format!(
+            "`page` must end within {MAX_ROWS} rows: find older ones with `lte_created_at`"
         )));
     }
-    let first = if filter.is_of_time() { page.end() } else { 0 };
+    let first = if filter.runs_on_nodes() { page.end() } else { 0 };
     let select = Select { list: "audit".into(), filters: filter.select(), sort: "-at".into(), first };
     let list = ListQuestion { select: Some(select), ..ListQuestion::default() };
-    let whom = call.one("node")?.map_or(Whom::All, Whom::One);
+    let whom = call.param("node")?.map_or(Target::All, Target::One);
     let (mut pages, most) = (node.pages(Question::Audit(list), whom, 0)?, page.end() as usize);
     let (mut rows, mut count): (Vec<(String, AuditRow)>, u64) = (Vec::new(), 0);
     while let Some((of, answer)) = pages.next().await? {
@@ -187,16 +187,16 @@ pub(super) async fn list(node: &Node, call: &Call) -> Result<Answer, Refusal> {
         let before = rows.len();
         rows.extend(wanted.map(|row| (of.clone(), row)));
         // A node's total includes older rows that it did not send.
-        count += if filter.is_of_time() { answer.total } else { (rows.len() - before) as u64 };
+        count += if filter.runs_on_nodes() { answer.total } else { (rows.len() - before) as u64 };
         if rows.len() / 2 > most {
-            newest(&mut rows, most);
+            keep_newest(&mut rows, most);
         }
     }
-    newest(&mut rows, most);
-    page.of_all(rows.iter().map(|(of, found)| row(of, found)), count)
+    keep_newest(&mut rows, most);
+    page.select(rows.iter().map(|(of, found)| row(of, found)), count)
 }
 
-fn newest(rows: &mut Vec<(String, AuditRow)>, most: usize) {
+fn keep_newest(rows: &mut Vec<(String, AuditRow)>, most: usize) {
     rows.sort_by(|(a_node, a), (b_node, b)| b.at.cmp(&a.at).then_with(|| a_node.cmp(b_node)));
     rows.truncate(most);
 }
@@ -206,7 +206,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_change_reads_as_in_emqx_whoever_made_it() {
+    fn changes_have_emqx_format() {
         let by = |by: &str, action: &str| AuditRow { by: by.into(), action: action.into(), ..AuditRow::default() };
         let (page, cli) = (by("page", "DELETE /clients/{}"), by("brokerctl", "clients kick"));
         let of = |found| {

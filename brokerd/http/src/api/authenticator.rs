@@ -5,8 +5,8 @@ use serde::Deserialize;
 use serde::de::IgnoredAny;
 use serde_json::{Value, json};
 
-use crate::answer::{self, Answer, Refusal};
-use crate::call::{Call, shown};
+use crate::answer::{self, Answer, ApiError};
+use crate::call::{Call, excerpt};
 use crate::node::Node;
 
 pub(crate) const ID: &str = "password_based:built_in_database";
@@ -48,53 +48,56 @@ fn authenticator() -> Value {
     json!({ "id": ID, "mechanism": "password_based", "backend": "built_in_database", "user_id_type": "username", "enable": true })
 }
 
-fn needs_table(node: &Node) -> Result<(), Refusal> {
+fn require_user_db(node: &Node) -> Result<(), ApiError> {
     if node.has_identities {
         return Ok(());
     }
-    Err(Refusal::bad("nothing was done: to create users here, set `auth.identities = true` on every node"))
+    Err(ApiError::bad("nothing was done: to create users here, set `auth.identities = true` on every node"))
 }
 
 /// Checks a path that names the authenticator.
-pub(super) fn check(node: &Node, call: &Call) -> Result<(), Refusal> {
-    needs_table(node)?;
-    if call.part() == ID {
+pub(super) fn check(node: &Node, call: &Call) -> Result<(), ApiError> {
+    require_user_db(node)?;
+    if call.path_arg() == ID {
         return Ok(());
     }
-    Err(Refusal::missing("NOT_FOUND", format!("there is no authenticator `{}`, only `{ID}`", shown(call.part()))))
+    Err(ApiError::not_found(
+        "NOT_FOUND",
+        format!("there is no authenticator `{}`, only `{ID}`", excerpt(call.path_arg())),
+    ))
 }
 
-pub(super) async fn list(node: &Node, _: &Call) -> Result<Answer, Refusal> {
+pub(super) async fn list(node: &Node, _: &Call) -> Result<Answer, ApiError> {
     Ok(answer::ok(&if node.has_identities { vec![authenticator()] } else { Vec::new() }))
 }
 
 /// Succeeds although the authenticator exists, so that scripts can create it at each start.
-pub(super) async fn make(node: &Node, call: &Call) -> Result<Answer, Refusal> {
+pub(super) async fn create(node: &Node, call: &Call) -> Result<Answer, ApiError> {
     let Authenticator { mechanism, backend, user_id_type, enable, precondition, .. } = call.json()?;
-    needs_table(node)?;
+    require_user_db(node)?;
     if !precondition.is_empty() {
-        return Err(Refusal::bad(
+        return Err(ApiError::bad(
             "nothing was done: `precondition` is not supported: the authenticator applies to all clients",
         ));
     }
     if !enable {
-        return Err(Refusal::bad(
+        return Err(ApiError::bad(
             "nothing was done: it is always enabled: block a single user with `brokerctl users disable`",
         ));
     }
     if (&*mechanism, &*backend, &*user_id_type) == ("password_based", "built_in_database", "username") {
         return Ok(answer::ok(&authenticator()));
     }
-    Err(Refusal::bad("nothing was done: only `password_based`, `built_in_database` and `username` are supported"))
+    Err(ApiError::bad("nothing was done: only `password_based`, `built_in_database` and `username` are supported"))
 }
 
-pub(super) async fn one(node: &Node, call: &Call) -> Result<Answer, Refusal> {
+pub(super) async fn get(node: &Node, call: &Call) -> Result<Answer, ApiError> {
     check(node, call)?;
     Ok(answer::ok(&authenticator()))
 }
 
 /// Like `create`, accepts only the settings that already apply.
-pub(super) async fn change(node: &Node, call: &Call) -> Result<Answer, Refusal> {
+pub(super) async fn update(node: &Node, call: &Call) -> Result<Answer, ApiError> {
     check(node, call)?;
-    make(node, call).await.map(|_| answer::done())
+    create(node, call).await.map(|_| answer::no_content())
 }

@@ -9,12 +9,12 @@ use serde::de::IgnoredAny;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
-use super::time::{At, parse};
-use crate::answer::{self, Answer, Refusal};
-use crate::call::{Call, shown};
-use crate::list::Gathering;
-use crate::listings::Asked;
-use crate::node::{Node, Whom};
+use super::time::{Timestamp, parse};
+use crate::answer::{self, Answer, ApiError};
+use crate::call::{Call, excerpt};
+use crate::list::JsonRows;
+use crate::listings::PageRequest;
+use crate::node::{Node, Target};
 
 mod filter;
 
@@ -22,11 +22,11 @@ pub(super) use filter::FILTERS;
 use filter::Filter;
 
 /// Selects general bans and those of all tenants.
-const ANY: &str = "*";
+const ANY_TENANT: &str = "*";
 
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
-struct Given {
+struct BanRequest {
     #[serde(rename = "as")]
     kind: String,
     who: String,
@@ -50,7 +50,7 @@ struct Row<'a> {
     kind: &'static str,
     who: &'a str,
     reason: &'a str,
-    at: At,
+    at: Timestamp,
     until: Until,
     #[serde(skip_serializing_if = "str::is_empty")]
     tenant: &'a str,
@@ -59,7 +59,7 @@ struct Row<'a> {
 #[derive(Debug, PartialEq, Serialize)]
 #[serde(untagged)]
 enum Until {
-    Then(At),
+    Then(Timestamp),
     Never(&'static str),
 }
 
@@ -70,11 +70,11 @@ fn row<'a>(ban: &'a Ban, tenant: &'a str) -> Row<'a> {
         _ if ban.who.contains('/') => "peerhost_net",
         _ => "peerhost",
     };
-    let until = if ban.until == 0 { Until::Never("infinity") } else { Until::Then(At(ban.until)) };
-    Row { kind, who: &ban.who, reason: &ban.reason, at: At(ban.at), until, tenant }
+    let until = if ban.until == 0 { Until::Never("infinity") } else { Until::Then(Timestamp(ban.until)) };
+    Row { kind, who: &ban.who, reason: &ban.reason, at: Timestamp(ban.at), until, tenant }
 }
 
-fn ends(until: Option<Value>) -> Result<u64, Refusal> {
+fn parse_until(until: Option<Value>) -> Result<u64, ApiError> {
     let at = match &until {
         None | Some(Value::Null) => Some(0),
         Some(Value::String(text)) if text == "infinity" => Some(0),
@@ -85,48 +85,48 @@ fn ends(until: Option<Value>) -> Result<u64, Refusal> {
     at.ok_or_else(|| {
         let given = until.map(|until| until.to_string()).unwrap_or_default();
         let why = "`until` must be a time as in 2027-03-01T00:00:00+00:00, seconds since 1970, or `infinity`, not";
-        Refusal::bad(format!("{why} `{}`", shown(&given)))
+        ApiError::bad(format!("{why} `{}`", excerpt(&given)))
     })
 }
 
-async fn all(node: &Node) -> Result<Vec<Bans>, Refusal> {
-    let said = node.ask(Question::Bans(ListQuestion::default()), Whom::One(node.asker.name())).await?;
+async fn fetch_bans(node: &Node) -> Result<Vec<Bans>, ApiError> {
+    let said = node.ask(Question::Bans(ListQuestion::default()), Target::One(node.asker.name())).await?;
     Ok(said.into_iter().filter_map(|(_, said)| if let Said::Bans(bans) = said { Some(bans) } else { None }).collect())
 }
 
 /// The general bans, or those of a tenant, or all.
 fn rows<'a>(bans: &'a Bans, tenant: &'a str) -> impl Iterator<Item = Row<'a>> {
-    let general = bans.rows.iter().filter(move |_| matches!(tenant, "" | ANY)).map(|ban| row(ban, ""));
-    let of_tenants = bans.of_tenants.iter().filter(move |it| tenant == ANY || it.tenant == tenant);
+    let general = bans.rows.iter().filter(move |_| matches!(tenant, "" | ANY_TENANT)).map(|ban| row(ban, ""));
+    let of_tenants = bans.of_tenants.iter().filter(move |it| tenant == ANY_TENANT || it.tenant == tenant);
     general.chain(of_tenants.filter_map(|it| Some(row(it.ban.as_ref()?, &it.tenant))))
 }
 
-pub(super) async fn list(node: &Node, call: &Call) -> Result<Answer, Refusal> {
+pub(super) async fn list(node: &Node, call: &Call) -> Result<Answer, ApiError> {
     let (asked, tenant, filter) =
-        (Asked::of("bans", call)?, call.one("tenant")?.unwrap_or_default(), Filter::of(call)?);
-    let mut gathering = Gathering::default();
+        (PageRequest::parse("bans", call)?, call.param("tenant")?.unwrap_or_default(), Filter::parse(call)?);
+    let mut gathering = JsonRows::default();
     if !node.has_identities {
-        return Ok(node.listings.first(&asked, gathering));
+        return Ok(node.listings.new_page(&asked, gathering));
     }
-    if let Some(page) = node.listings.again(&asked) {
+    if let Some(page) = node.listings.cached_page(&asked) {
         return Ok(page);
     }
-    for bans in all(node).await? {
+    for bans in fetch_bans(node).await? {
         for row in rows(&bans, tenant).filter(|row| filter.is_none_or(|filter| filter.matches(row))) {
             gathering.push(row)?;
         }
     }
-    Ok(node.listings.first(&asked, gathering))
+    Ok(node.listings.new_page(&asked, gathering))
 }
 
-pub(super) async fn add(node: &Node, call: &Call) -> Result<Answer, Refusal> {
-    let Given { kind, who, reason, tenant, until, .. } = call.json()?;
-    let until = ends(until)?;
+pub(super) async fn add(node: &Node, call: &Call) -> Result<Answer, ApiError> {
+    let BanRequest { kind, who, reason, tenant, until, .. } = call.json()?;
+    let until = parse_until(until)?;
     // Skip the confirmation that `brokerctl banned` requires for the caller's own address.
     let order = BanOrder { kind, who, reason, tenant, until, is_sure: true, ..BanOrder::default() };
-    let changed = carry_out(node, order.clone()).await?;
+    let changed = execute(node, order.clone()).await?;
     if !changed.why.is_empty() {
-        return Err(Refusal::bad(changed.why));
+        return Err(ApiError::bad(changed.why));
     }
     let (kind, who) = changed.name.split_once(' ').unwrap_or(("", &order.who));
     let ban = Ban {
@@ -139,49 +139,49 @@ pub(super) async fn add(node: &Node, call: &Call) -> Result<Answer, Refusal> {
     Ok(answer::ok(&row(&ban, &order.tenant)))
 }
 
-pub(super) async fn remove(node: &Node, call: &Call) -> Result<Answer, Refusal> {
-    let [kind, who] = &*call.parts else { return Err(Refusal::bad("a ban needs a kind and a name")) };
-    let (kind, who, tenant) = (kind.clone(), who.clone(), call.one("tenant")?.unwrap_or_default().to_owned());
+pub(super) async fn remove(node: &Node, call: &Call) -> Result<Answer, ApiError> {
+    let [kind, who] = &*call.parts else { return Err(ApiError::bad("a ban needs a kind and a name")) };
+    let (kind, who, tenant) = (kind.clone(), who.clone(), call.param("tenant")?.unwrap_or_default().to_owned());
     let order = BanOrder { kind, who: who.clone(), tenant, is_lifted: true, ..BanOrder::default() };
-    let changed = carry_out(node, order).await?;
+    let changed = execute(node, order).await?;
     match (&*changed.why, changed.is_unknown) {
-        ("", _) => Ok(answer::done()),
-        (why, true) => Err(Refusal::missing("NOT_FOUND", format!("`{}` {why}", shown(&who)))),
-        (why, false) => Err(Refusal::bad(why)),
+        ("", _) => Ok(answer::no_content()),
+        (why, true) => Err(ApiError::not_found("NOT_FOUND", format!("`{}` {why}", excerpt(&who)))),
+        (why, false) => Err(ApiError::bad(why)),
     }
 }
 
 /// Ends the bans that `list` shows for the same `tenant`.
-pub(super) async fn remove_all(node: &Node, call: &Call) -> Result<Answer, Refusal> {
-    let tenant = call.one("tenant")?.unwrap_or_default();
-    let bans = if node.has_identities { all(node).await? } else { Vec::new() };
+pub(super) async fn remove_all(node: &Node, call: &Call) -> Result<Answer, ApiError> {
+    let tenant = call.param("tenant")?.unwrap_or_default();
+    let bans = if node.has_identities { fetch_bans(node).await? } else { Vec::new() };
     for Row { kind, who, tenant, .. } in bans.iter().flat_map(|bans| rows(bans, tenant)) {
         let (kind, who, tenant) = (kind.to_owned(), who.to_owned(), tenant.to_owned());
-        let changed = carry_out(node, BanOrder { kind, who, tenant, is_lifted: true, ..BanOrder::default() }).await?;
+        let changed = execute(node, BanOrder { kind, who, tenant, is_lifted: true, ..BanOrder::default() }).await?;
         if !changed.why.is_empty() && !changed.is_unknown {
-            return Err(Refusal::bad(changed.why));
+            return Err(ApiError::bad(changed.why));
         }
     }
-    Ok(answer::done())
+    Ok(answer::no_content())
 }
 
 /// Sends the command to this node only, which informs the others.
-async fn carry_out(node: &Node, order: BanOrder) -> Result<IdentityChanged, Refusal> {
+async fn execute(node: &Node, order: BanOrder) -> Result<IdentityChanged, ApiError> {
     if !node.has_identities {
-        return Err(Refusal::new(
+        return Err(ApiError::new(
             StatusCode::BAD_REQUEST,
             "BAD_REQUEST",
             "nothing was done: bans need `auth.identities = true` on every node",
         ));
     }
     let question = if order.tenant.is_empty() { Question::Ban } else { Question::BanOfTenant };
-    let said = node.order(question(order), Whom::One(node.asker.name()))?.all().await;
+    let said = node.command(question(order), Target::One(node.asker.name()))?.all().await;
     // This node is running, so an error means that the command is invalid.
     let wrong =
-        |refusal: Refusal| if refusal.code == "INTERNAL_ERROR" { Refusal::bad(refusal.message) } else { refusal };
+        |refusal: ApiError| if refusal.code == "INTERNAL_ERROR" { ApiError::bad(refusal.message) } else { refusal };
     match said.map_err(wrong)?.pop() {
         Some((_, Said::IdentitiesChanged(mut changed))) if !changed.rows.is_empty() => Ok(changed.rows.remove(0)),
-        _ => Err(Refusal::bad("unsupported answer of another version")),
+        _ => Err(ApiError::bad("unsupported answer of another version")),
     }
 }
 
@@ -194,7 +194,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_ban_reads_as_in_emqx() {
+    fn bans_have_emqx_format() {
         let ban = |kind: &str, who: &str, until| Ban { kind: kind.into(), who: who.into(), until, ..Ban::default() };
         let shown = |ban: &Ban| serde_json::to_value(row(ban, "")).unwrap();
         let good = shown(&ban("ip", "203.0.113.0/24", 0));
@@ -204,7 +204,7 @@ mod tests {
     }
 
     #[test]
-    fn an_end_is_a_time_seconds_or_never_and_nothing_else() {
+    fn until_accepts_time_seconds_or_infinity() {
         let wanted = [
             (None, Some(0)),
             (Some(json!("infinity")), Some(0)),
@@ -215,7 +215,7 @@ mod tests {
             (Some(json!([1])), None),
         ];
         for (given, wanted) in wanted {
-            assert_eq!(ends(given.clone()).ok(), wanted, "{given:?}");
+            assert_eq!(parse_until(given.clone()).ok(), wanted, "{given:?}");
         }
     }
 }

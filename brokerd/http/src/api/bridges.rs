@@ -8,10 +8,10 @@ use proto::lists::{Rows, bridge_kind};
 use serde::Serialize;
 use serde_json::json;
 
-use super::time::{At, known};
-use crate::answer::{self, Answer, Refusal};
-use crate::call::{Call, shown};
-use crate::node::{Node, Whom};
+use super::time::{Timestamp, nonzero};
+use crate::answer::{self, Answer, ApiError};
+use crate::call::{Call, excerpt};
+use crate::node::{Node, Target};
 
 #[derive(Serialize)]
 pub(crate) struct Row {
@@ -23,7 +23,7 @@ pub(crate) struct Row {
     /// `None` if no node runs the bridge.
     node: Option<String>,
     address: String,
-    since: Option<At>,
+    since: Option<Timestamp>,
     reason: String,
     waiting: u64,
     sent: u64,
@@ -46,7 +46,7 @@ impl Row {
             status: if bridge.state == "up" { "connected" } else { "disconnected" },
             node: is_here.then_some(node),
             address: bridge.address,
-            since: known(bridge.since),
+            since: nonzero(bridge.since),
             reason: bridge.why,
             waiting: bridge.waiting,
             sent: bridge.sent,
@@ -68,16 +68,16 @@ pub(crate) fn rows(said: Vec<(String, Said)>) -> Vec<Row> {
     rows
 }
 
-pub(super) async fn list(node: &Node, _: &Call) -> Result<Answer, Refusal> {
-    Ok(answer::ok(&rows(node.ask(Question::Bridges(Nothing {}), Whom::All).await?)))
+pub(super) async fn list(node: &Node, _: &Call) -> Result<Answer, ApiError> {
+    Ok(answer::ok(&rows(node.ask(Question::Bridges(Nothing {}), Target::All).await?)))
 }
 
 /// EMQX's exporter asks for these metrics, and gives up if they are missing.
-pub(super) async fn metrics(node: &Node, call: &Call) -> Result<Answer, Refusal> {
-    let rows = rows(node.ask(Question::Bridges(Nothing {}), Whom::All).await?);
-    let Some(row) = rows.iter().find(|row| format!("{}:{}", row.kind, row.name) == call.part()) else {
-        let why = format!("no bridge is called `{}`: write TYPE:NAME, as in mqtt:cloud", shown(call.part()));
-        return Err(Refusal::missing("NOT_FOUND", why));
+pub(super) async fn metrics(node: &Node, call: &Call) -> Result<Answer, ApiError> {
+    let rows = rows(node.ask(Question::Bridges(Nothing {}), Target::All).await?);
+    let Some(row) = rows.iter().find(|row| format!("{}:{}", row.kind, row.name) == call.path_arg()) else {
+        let why = format!("no bridge is called `{}`: write TYPE:NAME, as in mqtt:cloud", excerpt(call.path_arg()));
+        return Err(ApiError::not_found("NOT_FOUND", why));
     };
     let metrics = json!({
         "success": row.sent,

@@ -5,17 +5,17 @@ use proto::admin::node_answer::Answer as Said;
 use proto::admin::node_question::Question;
 use serde_json::json;
 
-use super::time::known;
-use crate::answer::{self, Answer, Refusal};
+use super::time::nonzero;
+use crate::answer::{self, Answer, ApiError};
 use crate::call::Call;
-use crate::node::{Node, Whom};
+use crate::node::{Node, Target};
 
-pub(super) async fn list(node: &Node, _: &Call) -> Result<Answer, Refusal> {
+pub(super) async fn list(node: &Node, _: &Call) -> Result<Answer, ApiError> {
     let mut rows = Vec::new();
-    for (of, said) in node.ask(Question::Certificates(Nothing {}), Whom::All).await? {
+    for (of, said) in node.ask(Question::Certificates(Nothing {}), Target::All).await? {
         let Said::Certificates(certificates) = said else { continue };
         let row = |row: proto::admin::Certificate| {
-            let expires = known(u64::try_from(row.expires).unwrap_or(0).saturating_mul(1000));
+            let expires = nonzero(u64::try_from(row.expires).unwrap_or(0).saturating_mul(1000));
             json!({ "listener": row.listener, "node": of, "file": row.file, "expires": expires })
         };
         rows.extend(certificates.rows.into_iter().map(row));

@@ -10,12 +10,12 @@ use proto::lists::Rows;
 use serde::Serialize;
 use serde_json::Value;
 
-use super::time::{At, known};
-use crate::answer::{self, Answer, Refusal};
-use crate::call::{Call, shown};
-use crate::list::{Decide, Wanted};
-use crate::listings::Asked;
-use crate::node::{Node, Whom};
+use super::time::{Timestamp, nonzero};
+use crate::answer::{self, Answer, ApiError};
+use crate::call::{Call, excerpt};
+use crate::list::{ListQuery, Predicate};
+use crate::listings::PageRequest;
+use crate::node::{Node, Target};
 
 mod filter;
 
@@ -40,9 +40,9 @@ struct Row<'a> {
     is_expired: bool,
     durable: bool,
     /// `None` for a session restored from the store, which does not contain the time.
-    created_at: Option<At>,
-    connected_at: Option<At>,
-    disconnected_at: Option<At>,
+    created_at: Option<Timestamp>,
+    connected_at: Option<Timestamp>,
+    disconnected_at: Option<Timestamp>,
     subscriptions_cnt: u64,
     inflight_cnt: u64,
     awaiting_rel_cnt: u64,
@@ -77,9 +77,9 @@ fn row<'a>(client: &'a Client, node: &'a str) -> Row<'a> {
         expiry_interval: client.session_expiry_interval,
         is_expired: false,
         durable: client.kept != "memory",
-        created_at: known(client.created_at),
-        connected_at: known(client.connected_at),
-        disconnected_at: known(client.disconnected_at),
+        created_at: nonzero(client.created_at),
+        connected_at: nonzero(client.connected_at),
+        disconnected_at: nonzero(client.disconnected_at),
         subscriptions_cnt: client.subscriptions,
         inflight_cnt: client.inflight,
         awaiting_rel_cnt: client.awaiting_rel,
@@ -90,17 +90,17 @@ fn row<'a>(client: &'a Client, node: &'a str) -> Row<'a> {
     }
 }
 
-fn fields(call: &Call) -> Result<Option<Vec<&str>>, Refusal> {
-    let Some(given) = call.one("fields")?.filter(|given| *given != "all") else { return Ok(None) };
+fn fields(call: &Call) -> Result<Option<Vec<&str>>, ApiError> {
+    let Some(given) = call.param("fields")?.filter(|given| *given != "all") else { return Ok(None) };
     let wanted: Vec<&str> = given.split(',').map(str::trim).collect();
     let all = serde_json::to_value(row(&Client::default(), "")).unwrap_or_default();
     match wanted.iter().find(|field| all.get(field).is_none()) {
-        Some(unknown) => Err(Refusal::parameter(format!("`fields`: clients have no field `{}`", shown(unknown)))),
+        Some(unknown) => Err(ApiError::bad_param(format!("`fields`: clients have no field `{}`", excerpt(unknown)))),
         None => Ok(Some(wanted)),
     }
 }
 
-fn show(client: &Client, node: &str, fields: Option<&[&str]>) -> Value {
+fn to_json(client: &Client, node: &str, fields: Option<&[&str]>) -> Value {
     let mut value = serde_json::to_value(row(client, node)).unwrap_or_default();
     if let (Value::Object(all), Some(fields)) = (&mut value, fields) {
         all.retain(|name, _| fields.contains(&name.as_str()));
@@ -108,44 +108,44 @@ fn show(client: &Client, node: &str, fields: Option<&[&str]>) -> Value {
     value
 }
 
-pub(super) async fn list(node: &Node, call: &Call) -> Result<Answer, Refusal> {
-    let (asked, fields, filter) = (Asked::of("clients", call)?, fields(call)?, Filter::of(call)?);
+pub(super) async fn list(node: &Node, call: &Call) -> Result<Answer, ApiError> {
+    let (asked, fields, filter) = (PageRequest::parse("clients", call)?, fields(call)?, Filter::parse(call)?);
     let select = filter.select();
-    let wanted = Wanted {
-        whom: call.one("node")?.map_or(Whom::All, Whom::One),
-        only: filter.only(),
+    let wanted = ListQuery {
+        target: call.param("node")?.map_or(Target::All, Target::One),
+        only: filter.single_id(),
         select: (!select.is_empty()).then(|| Select { list: "clients".into(), filters: select, ..Select::default() }),
-        is_wanted: (!filter.is_empty()).then(|| {
+        predicate: (!filter.is_empty()).then(|| {
             let is_wanted = move |client: &Client, _: &str| filter.matches(client, &address(&client.peername).0);
-            Box::new(is_wanted) as Decide<'_, Client>
+            Box::new(is_wanted) as Predicate<'_, Client>
         }),
     };
-    node.list(&asked, Question::Clients, wanted, |client: &Client, of| show(client, of, fields.as_deref())).await
+    node.list(&asked, Question::Clients, wanted, |client: &Client, of| to_json(client, of, fields.as_deref())).await
 }
 
-fn unknown(client_id: &str) -> Refusal {
-    Refusal::missing("CLIENTID_NOT_FOUND", format!("no node has a client `{}`", shown(client_id)))
+fn unknown(client_id: &str) -> ApiError {
+    ApiError::not_found("CLIENTID_NOT_FOUND", format!("no node has a client `{}`", excerpt(client_id)))
 }
 
 /// A client and its node. Two nodes may list a client that is moving. The connected session then wins, or else the
 /// higher epoch.
-pub(super) async fn find(node: &Node, client_id: &str) -> Result<Option<(String, Client)>, Refusal> {
+pub(super) async fn find(node: &Node, client_id: &str) -> Result<Option<(String, Client)>, ApiError> {
     let question = Question::Clients(ListQuestion { only: Some(client_id.to_owned()), ..ListQuestion::default() });
-    let answers = node.ask(question, Whom::All).await?;
+    let answers = node.ask(question, Target::All).await?;
     let found = answers.into_iter().flat_map(|(of, said)| Client::of(said).into_iter().map(move |it| (of.clone(), it)));
     Ok(found.max_by_key(|(_, client)| (client.connected, client.epoch)))
 }
 
-pub(super) async fn one(node: &Node, call: &Call) -> Result<Answer, Refusal> {
+pub(super) async fn get(node: &Node, call: &Call) -> Result<Answer, ApiError> {
     let fields = fields(call)?;
-    let (of, client) = find(node, call.part()).await?.ok_or_else(|| unknown(call.part()))?;
-    Ok(answer::ok(&show(&client, &of, fields.as_deref())))
+    let (of, client) = find(node, call.path_arg()).await?.ok_or_else(|| unknown(call.path_arg()))?;
+    Ok(answer::ok(&to_json(&client, &of, fields.as_deref())))
 }
 
 /// Ends the connection and the session of a client. Returns whether any node had it. An unresponsive node is an error
 /// only if no other node had the client.
-async fn end(node: &Node, client_id: &str) -> Result<bool, Refusal> {
-    let (mut pages, mut had) = (node.order(Question::Kick(client_id.to_owned()), Whom::All)?, false);
+async fn kick_client(node: &Node, client_id: &str) -> Result<bool, ApiError> {
+    let (mut pages, mut had) = (node.command(Question::Kick(client_id.to_owned()), Target::All)?, false);
     loop {
         match pages.next().await {
             Ok(Some((_, answer))) => had |= matches!(answer.answer, Some(Said::Kicked(true))),
@@ -156,20 +156,20 @@ async fn end(node: &Node, client_id: &str) -> Result<bool, Refusal> {
     }
 }
 
-pub(super) async fn kick(node: &Node, call: &Call) -> Result<Answer, Refusal> {
-    if end(node, call.part()).await? { Ok(answer::done()) } else { Err(unknown(call.part())) }
+pub(super) async fn kick(node: &Node, call: &Call) -> Result<Answer, ApiError> {
+    if kick_client(node, call.path_arg()).await? { Ok(answer::no_content()) } else { Err(unknown(call.path_arg())) }
 }
 
-pub(super) async fn kick_many(node: &Node, call: &Call) -> Result<Answer, Refusal> {
+pub(super) async fn kick_many(node: &Node, call: &Call) -> Result<Answer, ApiError> {
     /// Each client requires a request to every node.
-    const LIMIT: usize = 1000;
+    const MAX_CLIENTS: usize = 1000;
     let ids: Vec<String> = call.json()?;
-    if ids.len() > LIMIT {
-        let why = format!("the request has {} clients; at most {LIMIT} are allowed", ids.len());
-        return Err(Refusal::new(StatusCode::BAD_REQUEST, "BAD_REQUEST", why));
+    if ids.len() > MAX_CLIENTS {
+        let why = format!("the request has {} clients; at most {MAX_CLIENTS} are allowed", ids.len());
+        return Err(ApiError::new(StatusCode::BAD_REQUEST, "BAD_REQUEST", why));
     }
     for id in ids {
-        end(node, &id).await?; // like EMQX, ignores unknown clients
+        kick_client(node, &id).await?; // like EMQX, ignores unknown clients
     }
-    Ok(answer::done())
+    Ok(answer::no_content())
 }

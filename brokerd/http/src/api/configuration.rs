@@ -8,21 +8,21 @@ use proto::admin::{Nothing, Setting};
 use serde::Serialize;
 use serde_json::json;
 
-use crate::answer::{self, Answer, Refusal};
+use crate::answer::{self, Answer, ApiError};
 use crate::call::Call;
-use crate::node::{Node, Whom};
+use crate::node::{Node, Target};
 
 #[derive(Debug, PartialEq, Serialize)]
 struct Row<'a> {
     key: &'a str,
     /// Whether no node sets the key.
     default: bool,
-    values: Vec<Shared<'a>>,
+    values: Vec<ValueGroup<'a>>,
 }
 
 /// A value as in TOML, with its nodes. `None` where the key has no value.
 #[derive(Debug, PartialEq, Serialize)]
-struct Shared<'a> {
+struct ValueGroup<'a> {
     value: Option<&'a str>,
     nodes: Vec<&'a str>,
 }
@@ -40,18 +40,18 @@ fn rows(nodes: &[(String, Vec<Setting>)]) -> Vec<Row<'_>> {
         for (node, _) in nodes {
             by_value.entry(of_nodes.get(&**node).map(|setting| &*setting.value)).or_default().push(node);
         }
-        let values = by_value.into_iter().map(|(value, nodes)| Shared { value, nodes }).collect();
+        let values = by_value.into_iter().map(|(value, nodes)| ValueGroup { value, nodes }).collect();
         rows.push(Row { key, default: of_nodes.values().all(|setting| setting.source == "default"), values });
     }
     rows
 }
 
-pub(super) async fn get(node: &Node, _: &Call) -> Result<Answer, Refusal> {
+pub(super) async fn get(node: &Node, _: &Call) -> Result<Answer, ApiError> {
     let settings = |(of, said)| if let Said::Settings(settings) = said { Some((of, settings.rows)) } else { None };
     let nodes =
-        Vec::from_iter(node.ask(Question::Settings(Nothing {}), Whom::All).await?.into_iter().filter_map(settings));
+        Vec::from_iter(node.ask(Question::Settings(Nothing {}), Target::All).await?.into_iter().filter_map(settings));
     let mut pending = Vec::new();
-    for (of, said) in node.ask(Question::Alarms(Nothing {}), Whom::All).await? {
+    for (of, said) in node.ask(Question::Alarms(Nothing {}), Target::All).await? {
         let Said::Alarms(alarms) = said else { continue };
         let keys = alarms.rows.iter().filter(|alarm| alarm.name == "restart_pending");
         pending.extend(keys.map(|alarm| json!({ "node": of, "keys": Vec::from_iter(alarm.subject.split(", ")) })));
@@ -67,6 +67,7 @@ fn nodes_with_equal_values_share_an_entry() {
         (name.to_owned(), Vec::from_iter(value.map(setting)))
     };
     let nodes = [node("a", Some("1")), node("b", None), node("c", Some("1"))];
-    let values = vec![Shared { value: None, nodes: vec!["b"] }, Shared { value: Some("1"), nodes: vec!["a", "c"] }];
+    let values =
+        vec![ValueGroup { value: None, nodes: vec!["b"] }, ValueGroup { value: Some("1"), nodes: vec!["a", "c"] }];
     assert_eq!(rows(&nodes), [Row { key: "k", default: true, values }]);
 }

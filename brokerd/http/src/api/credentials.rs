@@ -7,10 +7,10 @@ use serde::Serialize;
 use serde_json::json;
 
 use super::authenticator::check;
-use super::time::{At, known};
-use super::users::{find, name, order};
-use crate::answer::{self, Answer, Refusal};
-use crate::call::{Call, shown};
+use super::time::{Timestamp, nonzero};
+use super::users::{execute, find, name};
+use crate::answer::{self, Answer, ApiError};
+use crate::call::{Call, excerpt};
 use crate::node::Node;
 
 /// How long old credentials stay valid after the first use of the new secret, as with `brokerctl users rotate`.
@@ -25,9 +25,9 @@ struct Credential<'a> {
     kind: &'a str,
     label: &'a str,
     state: &'a str,
-    created_at: Option<At>,
-    first_used_at: Option<At>,
-    expires_at: Option<At>,
+    created_at: Option<Timestamp>,
+    first_used_at: Option<Timestamp>,
+    expires_at: Option<Timestamp>,
 }
 
 fn credential(row: &IdentityCredential) -> Credential<'_> {
@@ -36,44 +36,44 @@ fn credential(row: &IdentityCredential) -> Credential<'_> {
         kind: &row.kind,
         label: &row.label,
         state: &row.state,
-        created_at: known(row.made),
-        first_used_at: known(row.adopted),
-        expires_at: known(row.ends),
+        created_at: nonzero(row.made),
+        first_used_at: nonzero(row.adopted),
+        expires_at: nonzero(row.ends),
     }
 }
 
-pub(super) async fn list(node: &Node, call: &Call) -> Result<Answer, Refusal> {
+pub(super) async fn list(node: &Node, call: &Call) -> Result<Answer, ApiError> {
     check(node, call)?;
     let user = find(node, name(call)).await?;
     Ok(answer::ok(&user.credentials.iter().map(credential).collect::<Vec<_>>()))
 }
 
 /// Creates a secret that replaces the others after its first use.
-pub(super) async fn rotate(node: &Node, call: &Call) -> Result<Answer, Refusal> {
+pub(super) async fn rotate(node: &Node, call: &Call) -> Result<Answer, ApiError> {
     check(node, call)?;
     if !call.body.is_empty() {
-        return Err(Refusal::bad("nothing was done: this path takes no body, and generates the secret"));
+        return Err(ApiError::bad("nothing was done: this path takes no body, and generates the secret"));
     }
     let user = find(node, name(call)).await?;
-    let changed = order(node, What::Rotate, &user.name, |order| {
+    let changed = execute(node, What::Rotate, &user.name, |order| {
         (order.keep_old_ms, order.label) = (KEEP_OLD_MS, LABEL.to_owned());
     });
     let changed = changed.await?;
     if !changed.why.is_empty() {
-        return Err(Refusal::bad(changed.why));
+        return Err(ApiError::bad(changed.why));
     }
     Ok(answer::json(StatusCode::CREATED, &json!({ "id": changed.credential, "password": changed.secret })))
 }
 
-pub(super) async fn revoke(node: &Node, call: &Call) -> Result<Answer, Refusal> {
+pub(super) async fn revoke(node: &Node, call: &Call) -> Result<Answer, ApiError> {
     check(node, call)?;
     let user = find(node, name(call)).await?;
     let id = call.parts.get(2).map_or("", String::as_str);
     let is_there = |one: &IdentityCredential| one.id == id && one.state != "revoked";
     if !user.credentials.iter().any(is_there) {
-        let why = format!("`{}` has no active credential `{}`", shown(&user.name), shown(id));
-        return Err(Refusal::missing("NOT_FOUND", why));
+        let why = format!("`{}` has no active credential `{}`", excerpt(&user.name), excerpt(id));
+        return Err(ApiError::not_found("NOT_FOUND", why));
     }
-    let changed = order(node, What::Revoke, &user.name, |order| id.clone_into(&mut order.credential)).await?;
-    if changed.why.is_empty() { Ok(answer::done()) } else { Err(Refusal::bad(changed.why)) }
+    let changed = execute(node, What::Revoke, &user.name, |order| id.clone_into(&mut order.credential)).await?;
+    if changed.why.is_empty() { Ok(answer::no_content()) } else { Err(ApiError::bad(changed.why)) }
 }

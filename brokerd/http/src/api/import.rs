@@ -9,105 +9,104 @@ use proto::admin::{IdentitiesImported, IdentityImport, ImportedIdentity};
 use serde_json::json;
 
 use super::authenticator::check;
-use super::users::{find, hashed};
-use crate::answer::{self, Answer, Changed, Refusal};
-use crate::call::{Call, shown};
-use crate::node::{Node, Whom};
+use super::users::{find, hash_password};
+use crate::answer::{self, Answer, ApiError, ChangedNames};
+use crate::call::{Call, excerpt};
+use crate::node::{Node, Target};
 
 mod file;
 
 use file::User;
 
 /// Limit for the users in a request. A plain password takes about 25 ms.
-const LIMIT: usize = 1000;
+const MAX_USERS: usize = 1000;
 const NO_ALGORITHM: &str =
     "nothing was done: name the hash algorithm with `hash`, as in hash=sha256:prefix, which is EMQX's default";
 
 /// The form of the imported passwords.
-enum Secret {
+enum PasswordType {
     Plain,
     /// Hashes by this algorithm, if it is known. bcrypt hashes need none.
     Hash(Option<String>),
 }
 
-impl Secret {
-    fn of(call: &Call) -> Result<Self, Refusal> {
-        match (call.one("type")?, call.one("hash")?) {
+impl PasswordType {
+    fn parse(call: &Call) -> Result<Self, ApiError> {
+        match (call.param("type")?, call.param("hash")?) {
             (Some("plain"), None) => Ok(Self::Plain),
-            (Some("plain"), Some(_)) => Err(Refusal::parameter("`hash` does not apply to plain passwords")),
+            (Some("plain"), Some(_)) => Err(ApiError::bad_param("`hash` does not apply to plain passwords")),
             (None | Some("hash"), algorithm) => Ok(Self::Hash(algorithm.map(str::to_owned))),
             (Some(other), _) => {
-                Err(Refusal::parameter(format!("`type` must be plain or hash, not `{}`", shown(other))))
+                Err(ApiError::bad_param(format!("`type` must be plain or hash, not `{}`", excerpt(other))))
             }
         }
     }
 
     /// The row of a user. Plain passwords are hashed later, because this takes a while.
-    fn row(&self, at: usize, user: &User) -> Result<ImportedIdentity, Refusal> {
+    fn row(&self, at: usize, user: &User) -> Result<ImportedIdentity, ApiError> {
         let User { name, password, hash, salt } = user;
         let hash = match self {
-            _ if name.is_empty() => return Err(mistake(at, "has no `user_id`")),
-            Self::Plain if password.is_empty() => return Err(mistake(at, "has no `password`")),
-            Self::Plain if !hash.is_empty() => return Err(mistake(at, "has a `password_hash`: use type=hash")),
+            _ if name.is_empty() => return Err(user_error(at, "has no `user_id`")),
+            Self::Plain if password.is_empty() => return Err(user_error(at, "has no `password`")),
+            Self::Plain if !hash.is_empty() => return Err(user_error(at, "has a `password_hash`: use type=hash")),
             Self::Plain => String::new(),
-            Self::Hash(_) if hash.is_empty() => return Err(mistake(at, "has no `password_hash`")),
-            Self::Hash(_) if !password.is_empty() => return Err(mistake(at, "has a `password`: use type=plain")),
+            Self::Hash(_) if hash.is_empty() => return Err(user_error(at, "has no `password_hash`")),
+            Self::Hash(_) if !password.is_empty() => return Err(user_error(at, "has a `password`: use type=plain")),
             Self::Hash(_) if hash.starts_with("$2") => hash.clone(),
             Self::Hash(Some(algorithm)) => format!("${algorithm}${salt}${hash}"),
-            Self::Hash(None) => return Err(Refusal::parameter(NO_ALGORITHM)),
+            Self::Hash(None) => return Err(ApiError::bad_param(NO_ALGORITHM)),
         };
         Ok(ImportedIdentity { name: name.clone(), hash, ..ImportedIdentity::default() })
     }
 }
 
 /// `at` counts from 1.
-fn mistake(at: usize, why: &str) -> Refusal {
-    Refusal::bad(format!("nothing was done: user {at} {why}"))
+fn user_error(at: usize, why: &str) -> ApiError {
+    ApiError::bad(format!("nothing was done: user {at} {why}"))
 }
 
 /// Existing users get the new password, and keep their groups and rules.
-pub(super) async fn import(node: &Node, call: &Call) -> Result<Answer, Refusal> {
+pub(super) async fn import(node: &Node, call: &Call) -> Result<Answer, ApiError> {
     check(node, call)?;
-    let (secret, users) = (Secret::of(call)?, file::read(call)?);
-    if users.len() > LIMIT {
+    let (secret, users) = (PasswordType::parse(call)?, file::read(call)?);
+    if users.len() > MAX_USERS {
         let why = "at most 1,000 are allowed: send several requests, or run `brokerctl users import`";
-        return Err(Refusal::bad(format!("nothing was done: the request has {} users; {why}", users.len())));
+        return Err(ApiError::bad(format!("nothing was done: the request has {} users; {why}", users.len())));
     }
     let (mut rows, mut names) = (Vec::new(), HashSet::new());
     for (at, user) in (1..).zip(&users) {
         rows.push(secret.row(at, user)?);
         if !names.insert(&user.name) {
-            return Err(mistake(at, "has the same name as an earlier one"));
+            return Err(user_error(at, "has the same name as an earlier one"));
         }
     }
-    let there =
-        carry_out(node, IdentityImport { rows: rows.clone(), is_trial: true, ..Default::default() }).await?.kept;
+    let there = execute(node, IdentityImport { rows: rows.clone(), is_trial: true, ..Default::default() }).await?.kept;
     for place in &there {
         if let Some(row) = rows.get_mut(*place as usize) {
             row.about = find(node, &row.name).await?.about;
         }
     }
-    if matches!(secret, Secret::Plain) {
+    if matches!(secret, PasswordType::Plain) {
         for (row, user) in rows.iter_mut().zip(&users) {
-            row.hash = hashed(Some(user.password.clone()), false).await?;
+            row.hash = hash_password(Some(user.password.clone()), false).await?;
         }
     }
-    carry_out(node, IdentityImport { rows, replaces: true, ..Default::default() }).await?;
+    execute(node, IdentityImport { rows, replaces: true, ..Default::default() }).await?;
     let (total, replaced) = (users.len(), there.len());
     let said = json!({ "total": total, "success": total - replaced, "override": replaced, "skipped": 0, "failed": 0 });
     let mut answer = answer::ok(&said);
-    answer.extensions_mut().insert(Changed(users.into_iter().map(|user| user.name).collect()));
+    answer.extensions_mut().insert(ChangedNames(users.into_iter().map(|user| user.name).collect()));
     Ok(answer)
 }
 
 /// Sends the rows to this node only, which informs the others.
-async fn carry_out(node: &Node, import: IdentityImport) -> Result<IdentitiesImported, Refusal> {
-    let said = node.order(Question::IdentityImport(import), Whom::One(node.asker.name()))?.all().await?.pop();
+async fn execute(node: &Node, import: IdentityImport) -> Result<IdentitiesImported, ApiError> {
+    let said = node.command(Question::IdentityImport(import), Target::One(node.asker.name()))?.all().await?.pop();
     let Some((_, Said::IdentitiesImported(imported))) = said else {
-        return Err(Refusal::bad("unsupported answer of another version"));
+        return Err(ApiError::bad("unsupported answer of another version"));
     };
     match imported.mistakes.first() {
-        Some(first) => Err(mistake(first.row as usize + 1, &format!("is invalid: {}", first.why))),
+        Some(first) => Err(user_error(first.row as usize + 1, &format!("is invalid: {}", first.why))),
         None => Ok(imported),
     }
 }

@@ -12,16 +12,16 @@ use serde::de::IgnoredAny;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
-use super::time::{At, known, parse};
-use crate::answer::{self, Answer, Refusal};
-use crate::call::{Call, shown};
+use super::time::{Timestamp, nonzero, parse};
+use crate::answer::{self, Answer, ApiError};
+use crate::call::{Call, excerpt};
 use crate::gate::AuthMethod;
-use crate::node::{Node, Whom};
+use crate::node::{Node, Target};
 
 /// Unknown fields are refused, because they might restrict a key.
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
-struct Given {
+struct KeyRequest {
     /// Taken from the path, if it has the name.
     name: Option<String>,
     enable: Option<bool>,
@@ -50,8 +50,8 @@ struct Key<'a> {
     api_secret: Option<&'a str>,
     enable: bool,
     expired: bool,
-    expired_at: Option<At>,
-    created_at: At,
+    expired_at: Option<Timestamp>,
+    created_at: Timestamp,
     desc: &'a str,
     role: &'a str,
 }
@@ -63,8 +63,8 @@ fn key<'a>(row: &'a Administrator, api_secret: Option<&'a str>) -> Key<'a> {
         api_secret,
         enable: !row.is_disabled,
         expired: row.ends > 0 && row.ends <= wall_millis(),
-        expired_at: known(row.ends),
-        created_at: At(row.made),
+        expired_at: nonzero(row.ends),
+        created_at: Timestamp(row.made),
         desc: &row.label,
         role: match Role::parse(&row.role) {
             Some(role) => role.name(),
@@ -73,52 +73,55 @@ fn key<'a>(row: &'a Administrator, api_secret: Option<&'a str>) -> Key<'a> {
     }
 }
 
-pub(super) async fn list(node: &Node, call: &Call) -> Result<Answer, Refusal> {
+pub(super) async fn list(node: &Node, call: &Call) -> Result<Answer, ApiError> {
     let rows = rows(node, call).await?;
     Ok(answer::ok(&rows.iter().map(|row| key(row, None)).collect::<Vec<_>>()))
 }
 
-pub(super) async fn one(node: &Node, call: &Call) -> Result<Answer, Refusal> {
-    let found = find(node, call, call.part()).await?;
+pub(super) async fn get(node: &Node, call: &Call) -> Result<Answer, ApiError> {
+    let found = find(node, call, call.path_arg()).await?;
     Ok(answer::ok(&key(&found, None)))
 }
 
-pub(super) async fn add(node: &Node, call: &Call) -> Result<Answer, Refusal> {
-    let given: Given = call.json()?;
-    let name = given.name.clone().ok_or_else(|| Refusal::bad("the body has no `name`"))?;
+pub(super) async fn add(node: &Node, call: &Call) -> Result<Answer, ApiError> {
+    let given: KeyRequest = call.json()?;
+    let name = given.name.clone().ok_or_else(|| ApiError::bad("the body has no `name`"))?;
     let first = Administrator { role: Role::Administrator.name().into(), ..Administrator::default() };
-    let about = about(given, first)?;
-    let made = order(node, call, What::Add, &name, Some(about)).await?;
+    let about = merge(given, first)?;
+    let made = execute(node, call, What::Add, &name, Some(about)).await?;
     let found = find(node, call, &name).await?;
     let secret = made.token.split_once(':').map(|(_, secret)| secret);
     Ok(answer::ok(&key(&found, secret)))
 }
 
-pub(super) async fn change(node: &Node, call: &Call) -> Result<Answer, Refusal> {
-    let former = find(node, call, call.part()).await?;
-    order(node, call, What::Edit, call.part(), Some(about(call.json()?, former)?)).await?;
-    one(node, call).await
+pub(super) async fn update(node: &Node, call: &Call) -> Result<Answer, ApiError> {
+    let former = find(node, call, call.path_arg()).await?;
+    execute(node, call, What::Edit, call.path_arg(), Some(merge(call.json()?, former)?)).await?;
+    get(node, call).await
 }
 
-pub(super) async fn remove(node: &Node, call: &Call) -> Result<Answer, Refusal> {
-    find(node, call, call.part()).await?;
-    order(node, call, What::Delete, call.part(), None).await.map(|_| answer::done())
+pub(super) async fn remove(node: &Node, call: &Call) -> Result<Answer, ApiError> {
+    find(node, call, call.path_arg()).await?;
+    execute(node, call, What::Delete, call.path_arg(), None).await.map(|_| answer::no_content())
 }
 
 /// The updated key. Missing fields keep their values.
-fn about(given: Given, former: Administrator) -> Result<Administrator, Refusal> {
+fn merge(given: KeyRequest, former: Administrator) -> Result<Administrator, ApiError> {
     if given.scopes.is_some() {
         let why = "nothing was done: keys have no `scopes`: set the `role` (viewer, operator, security, publisher)";
-        return Err(Refusal::bad(why));
+        return Err(ApiError::bad(why));
     }
     let ends = match given.expired_at {
         None => former.ends,
         Some(Value::Null) => 0,
         Some(Value::String(text)) if text == "infinity" || text == "undefined" => 0,
         Some(Value::String(text)) => parse(&text).ok_or_else(|| {
-            Refusal::bad(format!("`expired_at` must be a time as in 2027-03-01T00:00:00+00:00, not `{}`", shown(&text)))
+            ApiError::bad(format!(
+                "`expired_at` must be a time as in 2027-03-01T00:00:00+00:00, not `{}`",
+                excerpt(&text)
+            ))
         })?,
-        Some(_) => return Err(Refusal::bad("`expired_at` must be a text or null")),
+        Some(_) => return Err(ApiError::bad("`expired_at` must be a text or null")),
     };
     Ok(Administrator {
         role: given.role.unwrap_or(former.role),
@@ -130,43 +133,43 @@ fn about(given: Given, former: Administrator) -> Result<Administrator, Refusal> 
 }
 
 /// Only logged-in users may manage administrators, so that a key cannot create other keys.
-pub(super) async fn ask(node: &Node, call: &Call, question: Question) -> Result<Admins, Refusal> {
+pub(super) async fn ask(node: &Node, call: &Call, question: Question) -> Result<Admins, ApiError> {
     if call.caller.as_ref().is_none_or(|caller| caller.auth_method == AuthMethod::Key) {
         let why = "API keys cannot manage API keys and logins: log in, and send the token with Bearer";
-        return Err(Refusal::new(StatusCode::UNAUTHORIZED, "API_KEY_NOT_ALLOW", why));
+        return Err(ApiError::new(StatusCode::UNAUTHORIZED, "API_KEY_NOT_ALLOW", why));
     }
-    match node.order(question, Whom::One(node.asker.name()))?.all().await?.pop() {
+    match node.command(question, Target::One(node.asker.name()))?.all().await?.pop() {
         Some((_, Said::Admins(admins))) => Ok(admins),
-        _ => Err(Refusal::bad("unsupported answer of another version")),
+        _ => Err(ApiError::bad("unsupported answer of another version")),
     }
 }
 
-async fn rows(node: &Node, call: &Call) -> Result<Vec<Administrator>, Refusal> {
+async fn rows(node: &Node, call: &Call) -> Result<Vec<Administrator>, ApiError> {
     let mut rows = ask(node, call, Question::Admins(AdminOrder::default())).await?.rows;
     rows.retain(|row| !row.has_password);
     Ok(rows)
 }
 
-async fn find(node: &Node, call: &Call, name: &str) -> Result<Administrator, Refusal> {
+async fn find(node: &Node, call: &Call, name: &str) -> Result<Administrator, ApiError> {
     let found = rows(node, call).await?.into_iter().find(|row| row.name == name);
-    found.ok_or_else(|| Refusal::missing("NOT_FOUND", format!("there is no API key `{}`", shown(name))))
+    found.ok_or_else(|| ApiError::not_found("NOT_FOUND", format!("there is no API key `{}`", excerpt(name))))
 }
 
-async fn order(
+async fn execute(
     node: &Node,
     call: &Call,
     what: What,
     name: &str,
     about: Option<Administrator>,
-) -> Result<Admins, Refusal> {
+) -> Result<Admins, ApiError> {
     let order = AdminOrder { what: what.into(), name: name.to_owned(), about };
-    checked(name, ask(node, call, Question::Admins(order)).await?)
+    check_result(name, ask(node, call, Question::Admins(order)).await?)
 }
 
-pub(super) fn checked(name: &str, done: Admins) -> Result<Admins, Refusal> {
+pub(super) fn check_result(name: &str, done: Admins) -> Result<Admins, ApiError> {
     match (&*done.why, done.is_unknown) {
         ("", _) => Ok(done),
-        (why, true) => Err(Refusal::missing("NOT_FOUND", why)),
-        (why, false) => Err(Refusal::bad(format!("`{}`: {why}", shown(name)))),
+        (why, true) => Err(ApiError::not_found("NOT_FOUND", why)),
+        (why, false) => Err(ApiError::bad(format!("`{}`: {why}", excerpt(name)))),
     }
 }

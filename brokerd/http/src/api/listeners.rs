@@ -7,9 +7,9 @@ use proto::admin::{Listener, ListenerOrder, Nothing};
 use proto::lists::Rows;
 use serde::Serialize;
 
-use crate::answer::{self, Answer, Refusal};
-use crate::call::{Call, shown};
-use crate::node::{Node, Whom};
+use crate::answer::{self, Answer, ApiError};
+use crate::call::{Call, excerpt};
+use crate::node::{Node, Target};
 
 #[derive(Clone, Copy, Serialize)]
 struct Status {
@@ -20,7 +20,7 @@ struct Status {
 }
 
 #[derive(Serialize)]
-struct OfNode {
+struct NodeStatus {
     node: String,
     bind: String,
     status: Status,
@@ -36,28 +36,28 @@ struct Row {
     bind: String,
     enable: bool,
     status: Status,
-    node_status: Vec<OfNode>,
+    node_status: Vec<NodeStatus>,
 }
 
-pub(super) async fn list(node: &Node, call: &Call) -> Result<Answer, Refusal> {
-    let kind = call.one("type")?;
+pub(super) async fn list(node: &Node, call: &Call) -> Result<Answer, ApiError> {
+    let kind = call.param("type")?;
     let rows = rows(node).await?.into_values().filter(|row| kind.is_none_or(|kind| kind == row.kind));
     Ok(answer::ok(&rows.collect::<Vec<_>>()))
 }
 
-pub(super) async fn one(node: &Node, call: &Call) -> Result<Answer, Refusal> {
-    let row = rows(node).await?.remove(call.part());
-    row.map(|row| answer::ok(&row)).ok_or_else(|| unknown(call.part()))
+pub(super) async fn get(node: &Node, call: &Call) -> Result<Answer, ApiError> {
+    let row = rows(node).await?.remove(call.path_arg());
+    row.map(|row| answer::ok(&row)).ok_or_else(|| unknown(call.path_arg()))
 }
 
-fn unknown(id: &str) -> Refusal {
-    Refusal::missing("BAD_LISTENER_ID", format!("no node has a listener `{}`", shown(id)))
+fn unknown(id: &str) -> ApiError {
+    ApiError::not_found("BAD_LISTENER_ID", format!("no node has a listener `{}`", excerpt(id)))
 }
 
 /// All listeners by id.
-async fn rows(node: &Node) -> Result<BTreeMap<String, Row>, Refusal> {
+async fn rows(node: &Node) -> Result<BTreeMap<String, Row>, ApiError> {
     let mut rows = BTreeMap::new();
-    for (of, said) in node.ask(Question::Listeners(Nothing {}), Whom::All).await? {
+    for (of, said) in node.ask(Question::Listeners(Nothing {}), Target::All).await? {
         Listener::of(said).into_iter().for_each(|listener| add(&mut rows, of.clone(), listener));
     }
     Ok(rows)
@@ -79,33 +79,33 @@ fn add(rows: &mut BTreeMap<String, Row>, node: String, listener: Listener) {
     row.status.running &= running;
     row.status.max_connections += max_connections;
     row.status.current_connections += current_connections;
-    row.node_status.push(OfNode { node, bind: listener.listen_on, status });
+    row.node_status.push(NodeStatus { node, bind: listener.listen_on, status });
 }
 
-pub(super) async fn order(node: &Node, call: &Call) -> Result<Answer, Refusal> {
-    let (id, word) = (call.part(), call.parts.get(1).map_or("", String::as_str));
+pub(super) async fn control(node: &Node, call: &Call) -> Result<Answer, ApiError> {
+    let (id, word) = (call.path_arg(), call.parts.get(1).map_or("", String::as_str));
     let what = match word {
         "start" => What::Start,
         "stop" => What::Stop,
         "restart" => What::Restart,
         _ => {
-            return Err(Refusal::missing(
+            return Err(ApiError::not_found(
                 "NOT_FOUND",
-                format!("the action must be start, stop or restart, not `{}`", shown(word)),
+                format!("the action must be start, stop or restart, not `{}`", excerpt(word)),
             ));
         }
     };
     let order = ListenerOrder { id: id.to_owned(), what: what.into() };
     let mut is_found = false;
-    for (of, said) in node.order(Question::Listener(order), Whom::All)?.all().await? {
+    for (of, said) in node.command(Question::Listener(order), Target::All)?.all().await? {
         let Said::Ordered(ordered) = said else { continue };
         is_found |= ordered.is_found;
         if ordered.is_found && !ordered.why.is_empty() {
-            return Err(Refusal::bad(format!("`{of}`: {}", ordered.why)));
+            return Err(ApiError::bad(format!("`{of}`: {}", ordered.why)));
         }
     }
     if is_found {
-        return Ok(answer::of(hyper::StatusCode::OK, "application/json", ""));
+        return Ok(answer::with_bytes(hyper::StatusCode::OK, "application/json", ""));
     }
     Err(unknown(id))
 }

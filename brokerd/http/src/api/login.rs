@@ -7,12 +7,12 @@ use hyper::header::{HeaderValue, SET_COOKIE};
 use serde::Deserialize;
 use serde_json::json;
 
-use crate::answer::{self, Answer, Refusal};
+use crate::answer::{self, Answer, ApiError};
 use crate::call::Call;
-use crate::gate::{AuthMethod, is_from_here};
+use crate::gate::{AuthMethod, is_same_origin};
 use crate::logins;
 use crate::node::Node;
-use crate::token::LIFE;
+use crate::token::TTL_MS;
 
 #[derive(Deserialize)]
 #[serde(untagged, expecting = "an object with `username` and `password`")]
@@ -27,35 +27,35 @@ enum Login {
     },
 }
 
-pub(super) async fn log_in(node: &Node, call: &Call) -> Result<Answer, Refusal> {
+pub(super) async fn log_in(node: &Node, call: &Call) -> Result<Answer, ApiError> {
     match call.json()? {
         Login::Person { username, password } => {
             let (people, table) = (&node.gate.dashboard_users, node.gate.asker.get());
             let (who, role) = people.log_in(&username, &password, call.from, wall_millis(), table).await?;
-            welcome(node, call, &who, role)
+            start_login(node, call, &who, role)
         }
-        Login::Link { link } if node.links.open(&link, wall_millis()) => {
-            welcome(node, call, "brokerctl", Role::Administrator)
+        Login::Link { link } if node.links.redeem(&link, wall_millis()) => {
+            start_login(node, call, "brokerctl", Role::Administrator)
         }
         Login::Link { .. } => {
             let why = "this link has expired or was already used: create a new one with `brokerctl dashboard`";
-            Err(Refusal::new(StatusCode::UNAUTHORIZED, "BAD_LINK", why))
+            Err(ApiError::new(StatusCode::UNAUTHORIZED, "BAD_LINK", why))
         }
     }
 }
 
-pub(super) async fn who(node: &Node, call: &Call) -> Result<Answer, Refusal> {
+pub(super) async fn current_user(node: &Node, call: &Call) -> Result<Answer, ApiError> {
     let caller = call.caller.as_ref().map(|caller| (caller.name.as_str(), caller.role.name()));
     let (username, role) = caller.unwrap_or_default();
     Ok(answer::ok(&json!({ "username": username, "role": role, "node": node.asker.name() })))
 }
 
-fn welcome(node: &Node, call: &Call, who: &str, role: Role) -> Result<Answer, Refusal> {
+fn start_login(node: &Node, call: &Call, who: &str, role: Role) -> Result<Answer, ApiError> {
     let no_token = || {
         let why = "the system provides no random numbers";
-        Refusal::new(StatusCode::INTERNAL_SERVER_ERROR, "INTERNAL_ERROR", why)
+        ApiError::new(StatusCode::INTERNAL_SERVER_ERROR, "INTERNAL_ERROR", why)
     };
-    let token = node.gate.tokens.begin(who, role, wall_millis()).ok_or_else(no_token)?;
+    let token = node.gate.tokens.log_in(who, role, wall_millis()).ok_or_else(no_token)?;
     let mut answer = answer::ok(&json!({
         "token": token,
         "role": role.name(),
@@ -63,9 +63,9 @@ fn welcome(node: &Node, call: &Call, who: &str, role: Role) -> Result<Answer, Re
         "license": { "edition": "opensource" },
     }));
     // Set no cookie for scripts. A script with a cookie jar would be authenticated unintentionally.
-    if is_from_here(&call.headers) {
+    if is_same_origin(&call.headers) {
         node.gate.check_host(&call.headers)?;
-        set_cookie(node, call, &mut answer, &token, LIFE / 1000);
+        set_cookie(node, call, &mut answer, &token, TTL_MS / 1000);
     }
     Ok(answer)
 }
@@ -76,10 +76,10 @@ pub(crate) fn renew(node: &Node, call: &Call, answer: &mut Answer) {
     let old = call
         .caller
         .as_ref()
-        .filter(|it| it.auth_method == AuthMethod::Cookie && now.saturating_sub(it.since) > LIFE / 4);
+        .filter(|it| it.auth_method == AuthMethod::Cookie && now.saturating_sub(it.since) > TTL_MS / 4);
     if let Some(caller) = old {
         let token = node.gate.tokens.issue(&caller.login, caller.role, now.max(caller.since));
-        set_cookie(node, call, answer, &token, LIFE / 1000);
+        set_cookie(node, call, answer, &token, TTL_MS / 1000);
     }
 }
 
@@ -88,7 +88,7 @@ fn set_cookie(node: &Node, call: &Call, answer: &mut Answer, token: &str, second
     let is_by_proxy = config.behind_proxy
         && call.headers.get("x-forwarded-proto").is_some_and(|scheme| scheme.as_bytes() == b"https");
     let secure = if config.tls.is_some() || is_by_proxy { "; Secure" } else { "" };
-    let name = node.gate.tokens.cookie();
+    let name = node.gate.tokens.cookie_name();
     let cookie = format!("{name}={token}; Path=/; Max-Age={seconds}; HttpOnly; SameSite=Strict{secure}");
     if let Ok(value) = HeaderValue::from_str(&cookie) {
         answer.headers_mut().append(SET_COOKIE, value);
@@ -96,13 +96,13 @@ fn set_cookie(node: &Node, call: &Call, answer: &mut Answer, token: &str, second
 }
 
 /// Ends only this login. Others with the same name, by link or in another browser, continue.
-pub(super) async fn log_out(node: &Node, call: &Call) -> Result<Answer, Refusal> {
+pub(super) async fn log_out(node: &Node, call: &Call) -> Result<Answer, ApiError> {
     let Some(caller) = call.caller.as_ref().filter(|caller| caller.auth_method != AuthMethod::Key) else {
-        return Err(Refusal::bad("an API key cannot log in or out"));
+        return Err(ApiError::bad("an API key cannot log in or out"));
     };
     // Use the time of the token if its issuer's clock is ahead.
-    logins::end(node, &[(caller.login.clone(), wall_millis().max(caller.since))]).await;
-    let mut answer = answer::done();
+    logins::revoke(node, &[(caller.login.clone(), wall_millis().max(caller.since))]).await;
+    let mut answer = answer::no_content();
     set_cookie(node, call, &mut answer, "", 0);
     Ok(answer)
 }

@@ -1,9 +1,11 @@
 //! The table of endpoints. Each asks the cluster and answers in EMQX's format.
 
-mod absent;
+mod acl_owner;
+mod acl_rule;
+mod admin_users;
 mod alarms;
-mod asked;
 mod audit;
+mod auth_metrics;
 mod authenticator;
 mod banned;
 mod bridges;
@@ -12,30 +14,28 @@ mod clients;
 mod configuration;
 mod credentials;
 mod dead_letters;
-mod figures;
 mod import;
 mod keys;
 mod listeners;
 mod login;
+mod metrics;
 mod monitor;
 mod nodes;
 mod openapi;
-mod people;
 mod permissions;
 mod prometheus;
 mod publish;
 mod retained;
-mod rule;
 mod rule_engine;
 mod rule_tests;
 mod settings;
 mod status;
+mod stubs;
 mod subscribe;
 mod subscriptions;
 mod time;
 mod topic_tree;
 mod users;
-mod whose;
 
 pub(super) use authenticator::ID as AUTHENTICATOR;
 pub(super) use bridges::{Row as BridgeRow, rows as bridge_rows};
@@ -44,7 +44,7 @@ use hyper::Method;
 pub(super) use login::renew;
 
 use super::routes::Route;
-use super::{live, watch};
+use super::{live, traces};
 
 macro_rules! routes {
     ($($method:ident $path:literal $need:ident $takes:expr => $run:path;)*) => {
@@ -61,20 +61,20 @@ macro_rules! routes {
 
 routes! {
     GET    "/status"                             Nothing &["format"]            => status::status;
-    GET    "/prometheus/stats"                   Nothing &["mode"]              => prometheus::page;
+    GET    "/prometheus/stats"                   Nothing &["mode"]              => prometheus::scrape;
     GET    "/openapi.json"                       Nothing &[]                    => openapi::get;
     POST   "/login"                              Nothing &[]                    => login::log_in;
-    GET    "/login"                              Login   &[]                    => login::who;
+    GET    "/login"                              Login   &[]                    => login::current_user;
     POST   "/logout"                             Login   &[]                    => login::log_out;
 
     GET    "/live"                               See     &[]                    => live::stream;
-    GET    "/trace"                              Operate watch::TAKES           => watch::stream;
+    GET    "/trace"                              Operate traces::PARAMS           => traces::stream;
     GET    "/nodes"                              See     &[]                    => nodes::list;
-    GET    "/nodes/{}"                           See     &[]                    => nodes::one;
-    GET    "/nodes/{}/stats"                     See     &[]                    => figures::stats_of_node;
-    GET    "/nodes/{}/metrics"                   See     &[]                    => figures::metrics_of_node;
-    GET    "/stats"                              See     &["aggregate"]         => figures::stats;
-    GET    "/metrics"                            See     &["aggregate"]         => figures::metrics;
+    GET    "/nodes/{}"                           See     &[]                    => nodes::get;
+    GET    "/nodes/{}/stats"                     See     &[]                    => metrics::stats_of_node;
+    GET    "/nodes/{}/metrics"                   See     &[]                    => metrics::metrics_of_node;
+    GET    "/stats"                              See     &["aggregate"]         => metrics::stats;
+    GET    "/metrics"                            See     &["aggregate"]         => metrics::metrics;
     GET    "/monitor"                            See     &["latest"]            => monitor::monitor;
     GET    "/monitor_current"                    See     &[]                    => monitor::current;
     GET    "/history"                            See     &["latest"]            => monitor::history;
@@ -83,58 +83,58 @@ routes! {
     GET    "/audit"                              Secure  audit::FILTERS         => audit::list;
 
     GET    "/clients"                            See     clients::FILTERS       => clients::list;
-    GET    "/clients/{}"                         See     &["fields"]            => clients::one;
+    GET    "/clients/{}"                         See     &["fields"]            => clients::get;
     DELETE "/clients/{}"                         Operate &[]                    => clients::kick;
     POST   "/clients/kickout/bulk"               Operate &[]                    => clients::kick_many;
-    GET    "/clients/{}/subscriptions"           See     &[]                    => subscriptions::of_client;
+    GET    "/clients/{}/subscriptions"           See     &[]                    => subscriptions::for_client;
     POST   "/clients/{}/subscribe"               Operate &[]                    => subscribe::subscribe;
     POST   "/clients/{}/subscribe/bulk"          Operate &[]                    => subscribe::subscribe_many;
     POST   "/clients/{}/unsubscribe"             Operate &[]                    => subscribe::unsubscribe;
     POST   "/clients/{}/unsubscribe/bulk"        Operate &[]                    => subscribe::unsubscribe_many;
     GET    "/subscriptions"                      See     subscriptions::FILTERS => subscriptions::list;
-    GET    "/topics"                             See     subscriptions::TOPICS  => subscriptions::topics;
+    GET    "/topics"                             See     subscriptions::TOPIC_PARAMS  => subscriptions::topics;
     GET    "/topics/{}"                          See     &[]                    => subscriptions::topic;
     GET    "/topic_samples"                      Operate &["watch", "topic", "end"] => topic_tree::samples;
 
-    POST   "/publish"                            Publish &[]                    => publish::one;
-    POST   "/publish/bulk"                       Publish &[]                    => publish::many;
+    POST   "/publish"                            Publish &[]                    => publish::single;
+    POST   "/publish/bulk"                       Publish &[]                    => publish::bulk;
     GET    "/mqtt/retainer/messages"             See     retained::FILTERS      => retained::list;
     DELETE "/mqtt/retainer/messages"             Operate &[]                    => retained::remove_all;
     GET    "/mqtt/retainer/tree"                 Operate &["prefix", "from"]    => topic_tree::retained;
-    GET    "/mqtt/retainer/message/{}"           Operate &[]                    => retained::one;
+    GET    "/mqtt/retainer/message/{}"           Operate &[]                    => retained::get;
     DELETE "/mqtt/retainer/message/{}"           Operate &[]                    => retained::remove;
 
     GET    "/listeners"                          See     &["type"]              => listeners::list;
-    GET    "/listeners/{}"                       See     &[]                    => listeners::one;
-    POST   "/listeners/{}/{}"                    Operate &[]                    => listeners::order;
+    GET    "/listeners/{}"                       See     &[]                    => listeners::get;
+    POST   "/listeners/{}/{}"                    Operate &[]                    => listeners::control;
 
     GET    "/certificates"                       See     &[]                    => certificates::list;
     GET    "/authentication"                     See     &[]                    => authenticator::list;
-    POST   "/authentication"                     Secure  &[]                    => authenticator::make;
-    GET    "/authentication/{}"                  See     &[]                    => authenticator::one;
-    PUT    "/authentication/{}"                  Secure  &[]                    => authenticator::change;
-    GET    "/authentication/{}/status"           See     &[]                    => asked::who;
+    POST   "/authentication"                     Secure  &[]                    => authenticator::create;
+    GET    "/authentication/{}"                  See     &[]                    => authenticator::get;
+    PUT    "/authentication/{}"                  Secure  &[]                    => authenticator::update;
+    GET    "/authentication/{}/status"           See     &[]                    => auth_metrics::authn;
     POST   "/authentication/{}/import_users"     Secure  &["type", "hash"]      => import::import;
     GET    "/authentication/{}/users"            Secure  users::FILTERS         => users::list;
     POST   "/authentication/{}/users"            Secure  &[]                    => users::add;
-    GET    "/authentication/{}/users/{}"         Secure  &[]                    => users::one;
-    PUT    "/authentication/{}/users/{}"         Secure  &[]                    => users::change;
+    GET    "/authentication/{}/users/{}"         Secure  &[]                    => users::get;
+    PUT    "/authentication/{}/users/{}"         Secure  &[]                    => users::update;
     DELETE "/authentication/{}/users/{}"         Secure  &[]                    => users::remove;
     GET    "/authentication/{}/users/{}/credentials"      Secure &[]            => credentials::list;
     POST   "/authentication/{}/users/{}/credentials"      Secure &[]            => credentials::rotate;
     DELETE "/authentication/{}/users/{}/credentials/{}"   Secure &[]            => credentials::revoke;
     GET    "/authorization/settings"             See     &[]                    => settings::get;
     PUT    "/authorization/settings"             Secure  &[]                    => settings::put;
-    DELETE "/authorization/cache"                Secure  &[]                    => settings::empty_cache;
+    DELETE "/authorization/cache"                Secure  &[]                    => settings::clear_cache;
     GET    "/authorization/sources"              See     &[]                    => permissions::sources;
-    POST   "/authorization/sources"              Secure  &[]                    => permissions::source;
-    GET    "/authorization/sources/{}"           See     &[]                    => permissions::source_of;
-    GET    "/authorization/sources/{}/status"    See     &[]                    => asked::may;
+    POST   "/authorization/sources"              Secure  &[]                    => permissions::add_source;
+    GET    "/authorization/sources/{}"           See     &[]                    => permissions::get_source;
+    GET    "/authorization/sources/{}/status"    See     &[]                    => auth_metrics::authz;
     GET    "/authorization/sources/{}/rules/{}"  Secure  permissions::FILTERS   => permissions::list;
     POST   "/authorization/sources/{}/rules/{}"  Secure  &[]                    => permissions::add;
     DELETE "/authorization/sources/{}/rules/{}"  Secure  &[]                    => permissions::remove_all;
-    GET    "/authorization/sources/{}/rules/{}/{}" Secure &[]                   => permissions::one;
-    PUT    "/authorization/sources/{}/rules/{}/{}" Secure &[]                   => permissions::change;
+    GET    "/authorization/sources/{}/rules/{}/{}" Secure &[]                   => permissions::get;
+    PUT    "/authorization/sources/{}/rules/{}/{}" Secure &[]                   => permissions::update;
     DELETE "/authorization/sources/{}/rules/{}/{}" Secure &[]                   => permissions::remove;
     GET    "/banned"                             See     banned::FILTERS        => banned::list;
     POST   "/banned"                             Secure  &[]                    => banned::add;
@@ -142,44 +142,44 @@ routes! {
     DELETE "/banned/{}/{}"                       Secure  &["tenant"]            => banned::remove;
     GET    "/api_key"                            Govern  &[]                    => keys::list;
     POST   "/api_key"                            Govern  &[]                    => keys::add;
-    GET    "/api_key/{}"                         Govern  &[]                    => keys::one;
-    PUT    "/api_key/{}"                         Govern  &[]                    => keys::change;
+    GET    "/api_key/{}"                         Govern  &[]                    => keys::get;
+    PUT    "/api_key/{}"                         Govern  &[]                    => keys::update;
     DELETE "/api_key/{}"                         Govern  &[]                    => keys::remove;
 
-    GET    "/users"                              Govern  &[]                    => people::list;
-    POST   "/users"                              Govern  &[]                    => people::add;
-    PUT    "/users/{}"                           Govern  &[]                    => people::change;
-    DELETE "/users/{}"                           Govern  &[]                    => people::remove;
-    POST   "/users/{}/change_pwd"                Login   &[]                    => people::change_password;
+    GET    "/users"                              Govern  &[]                    => admin_users::list;
+    POST   "/users"                              Govern  &[]                    => admin_users::add;
+    PUT    "/users/{}"                           Govern  &[]                    => admin_users::update;
+    DELETE "/users/{}"                           Govern  &[]                    => admin_users::remove;
+    POST   "/users/{}/change_pwd"                Login   &[]                    => admin_users::change_password;
 
     GET    "/rules"                             See     rule_engine::FILTERS   => rule_engine::list;
     POST   "/rules"                             Govern  &[]                    => rule_engine::add;
-    GET    "/rules/{}"                          See     &[]                    => rule_engine::one;
+    GET    "/rules/{}"                          See     &[]                    => rule_engine::get;
     PUT    "/rules/{}"                          Govern  &[]                    => rule_engine::update;
     DELETE "/rules/{}"                          Govern  &[]                    => rule_engine::remove;
     GET    "/rules/{}/metrics"                  See     &[]                    => rule_engine::metrics;
     PUT    "/rules/{}/metrics/reset"            Govern  &[]                    => rule_engine::reset;
     POST   "/rule_test"                         See     &["details"]           => rule_tests::test;
-    POST   "/rule_try"                          Govern  &[]                    => rule_tests::live;
+    POST   "/rule_try"                          Govern  &[]                    => rule_tests::try_live;
 
-    GET    "/connectors"                         See     &[]                    => absent::none;
-    POST   "/connectors"                         Govern  &[]                    => absent::bridges;
-    GET    "/actions"                            See     &[]                    => absent::none;
-    POST   "/actions"                            Govern  &[]                    => absent::bridges;
+    GET    "/connectors"                         See     &[]                    => stubs::empty_list;
+    POST   "/connectors"                         Govern  &[]                    => stubs::refuse_bridge;
+    GET    "/actions"                            See     &[]                    => stubs::empty_list;
+    POST   "/actions"                            Govern  &[]                    => stubs::refuse_bridge;
     GET    "/bridges"                            See     &[]                    => bridges::list;
     GET    "/bridges/{}/metrics"                 See     &[]                    => bridges::metrics;
-    POST   "/bridges"                            Govern  &[]                    => absent::bridges;
+    POST   "/bridges"                            Govern  &[]                    => stubs::refuse_bridge;
     GET    "/bridges/{}/rejected"                Operate dead_letters::FILTERS  => dead_letters::list;
-    GET    "/bridges/{}/rejected/{}"             Operate &[]                    => dead_letters::one;
+    GET    "/bridges/{}/rejected/{}"             Operate &[]                    => dead_letters::get;
     POST   "/bridges/{}/rejected/retry"          Operate &[]                    => dead_letters::retry;
     POST   "/bridges/{}/rejected/drop"           Operate &[]                    => dead_letters::drop;
-    GET    "/plugins"                            See     &[]                    => absent::none;
-    GET    "/gateways"                           See     &[]                    => absent::none;
+    GET    "/plugins"                            See     &[]                    => stubs::empty_list;
+    GET    "/gateways"                           See     &[]                    => stubs::empty_list;
 }
 
 /// The documentation of the API must list exactly these endpoints.
 #[test]
-fn the_manual_has_every_endpoint() {
+fn docs_list_every_endpoint() {
     let manual = include_str!("../../../../docs/http-api.md");
     let rows = manual.lines().filter_map(|line| line.strip_prefix("| `"));
     let named: Vec<&str> = rows.filter_map(|row| row.split_once('`')).map(|(endpoint, _)| endpoint).collect();

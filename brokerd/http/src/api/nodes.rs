@@ -4,9 +4,9 @@ use proto::admin::node_answer::Answer as Said;
 use proto::admin::node_question::Question;
 use serde::Serialize;
 
-use crate::answer::{self, Answer, Refusal};
-use crate::call::{Call, shown};
-use crate::node::{Node, Whom};
+use crate::answer::{self, Answer, ApiError};
+use crate::call::{Call, excerpt};
+use crate::node::{Node, Target};
 
 #[derive(Serialize)]
 struct Row {
@@ -38,7 +38,7 @@ struct Row {
     memory_total: Option<String>,
 }
 
-fn size(bytes: u64) -> String {
+fn format_size(bytes: u64) -> String {
     let units = [(30, "G"), (20, "M"), (10, "K")];
     let unit = units.into_iter().find(|(bits, _)| bytes >> bits > 0);
     unit.map_or_else(
@@ -52,7 +52,7 @@ pub(super) fn is_running(member: &Member) -> bool {
 }
 
 impl Row {
-    fn of(member: Member) -> Self {
+    fn new(member: Member) -> Self {
         Self {
             node_status: if is_running(&member) { "running" } else { "stopped" },
             node: member.name,
@@ -72,27 +72,27 @@ impl Row {
     }
 }
 
-pub(super) async fn list(node: &Node, _: &Call) -> Result<Answer, Refusal> {
-    rows(node, Whom::All).await.map(|rows| answer::ok(&rows))
+pub(super) async fn list(node: &Node, _: &Call) -> Result<Answer, ApiError> {
+    rows(node, Target::All).await.map(|rows| answer::ok(&rows))
 }
 
-pub(super) async fn one(node: &Node, call: &Call) -> Result<Answer, Refusal> {
-    let name = call.part();
+pub(super) async fn get(node: &Node, call: &Call) -> Result<Answer, ApiError> {
+    let name = call.path_arg();
     let member = node.asker.members().into_iter().find(|member| member.name == name);
     let Some(member) = member else {
-        return Err(Refusal::missing("NOT_FOUND", format!("no member is called `{}`", shown(name))));
+        return Err(ApiError::not_found("NOT_FOUND", format!("no member is called `{}`", excerpt(name))));
     };
-    let row = Row::of(member);
+    let row = Row::new(member);
     if row.node_status == "stopped" {
         return Ok(answer::ok(&row));
     }
-    let row = rows(node, Whom::One(name)).await?.into_iter().find(|row| row.node == name);
+    let row = rows(node, Target::One(name)).await?.into_iter().find(|row| row.node == name);
     Ok(answer::ok(&row))
 }
 
 /// The members, with data from those that are up. Fails if one of them does not answer.
-async fn rows(node: &Node, whom: Whom<'_>) -> Result<Vec<Row>, Refusal> {
-    let mut rows: Vec<Row> = node.asker.members().into_iter().map(Row::of).collect();
+async fn rows(node: &Node, whom: Target<'_>) -> Result<Vec<Row>, ApiError> {
+    let mut rows: Vec<Row> = node.asker.members().into_iter().map(Row::new).collect();
     for question in [Question::Node(Nothing {}), Question::Count(Nothing {}), Question::Stats(Nothing {})] {
         for (name, said) in node.ask(question, whom).await? {
             let Some(row) = rows.iter_mut().find(|row| row.node == name) else { continue };
@@ -107,7 +107,8 @@ async fn rows(node: &Node, whom: Whom<'_>) -> Result<Vec<Row>, Refusal> {
                     (row.connections, row.live_connections) = (Some(count.total), Some(count.connected));
                 }
                 Said::Numbers(numbers) => {
-                    let of = |name: &str| numbers.numbers.iter().find(|it| it.name == name).map(|it| size(it.value));
+                    let of =
+                        |name: &str| numbers.numbers.iter().find(|it| it.name == name).map(|it| format_size(it.value));
                     (row.memory_used, row.memory_total) = (of("memory.used.bytes"), of("memory.limit.bytes"));
                 }
                 _ => {}
@@ -118,6 +119,9 @@ async fn rows(node: &Node, whom: Whom<'_>) -> Result<Vec<Row>, Refusal> {
 }
 
 #[test]
-fn a_size_has_a_unit_that_fits() {
-    assert_eq!([size(0), size(1536), size(171_798_692), size(34_359_738_368)], ["0", "1.50K", "163.84M", "32.00G"]);
+fn sizes_use_suitable_units() {
+    assert_eq!(
+        [format_size(0), format_size(1536), format_size(171_798_692), format_size(34_359_738_368)],
+        ["0", "1.50K", "163.84M", "32.00G"]
+    );
 }

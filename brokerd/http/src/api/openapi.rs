@@ -2,14 +2,14 @@
 
 use hyper::StatusCode;
 
-use crate::answer::{self, Answer, Refusal};
+use crate::answer::{self, Answer, ApiError};
 use crate::call::Call;
 use crate::node::Node;
 
 const DESCRIPTION: &str = include_str!("../../../../docs/openapi.json");
 
-pub(super) async fn get(_: &Node, _: &Call) -> Result<Answer, Refusal> {
-    Ok(answer::of(StatusCode::OK, "application/json", DESCRIPTION))
+pub(super) async fn get(_: &Node, _: &Call) -> Result<Answer, ApiError> {
+    Ok(answer::with_bytes(StatusCode::OK, "application/json", DESCRIPTION))
 }
 
 #[cfg(test)]
@@ -23,14 +23,14 @@ mod tests {
     use super::super::ROUTES;
     use super::*;
 
-    fn resolved<'a>(document: &'a Value, value: &'a Value) -> &'a Value {
+    fn resolve_ref<'a>(document: &'a Value, value: &'a Value) -> &'a Value {
         let Some(reference) = value["$ref"].as_str() else { return value };
         document.pointer(reference.trim_start_matches('#')).unwrap_or_else(|| panic!("there is no {reference}"))
     }
 
     /// Each operation as a line, with its query parameters and roles.
     #[test]
-    fn description_has_the_routes_with_their_parameters_and_roles() {
+    fn openapi_matches_routes_parameters_and_roles() {
         let document: Value = serde_json::from_str(DESCRIPTION).unwrap();
         let mut described = BTreeSet::new();
         for (path, operations) in document["paths"].as_object().unwrap() {
@@ -38,7 +38,7 @@ mod tests {
             let pattern = parts.collect::<Vec<_>>().join("/");
             for (method, operation) in operations.as_object().unwrap() {
                 let parameters = operation["parameters"].as_array().into_iter().flatten();
-                let query = parameters.map(|it| resolved(&document, it)).filter(|it| it["in"] == "query");
+                let query = parameters.map(|it| resolve_ref(&document, it)).filter(|it| it["in"] == "query");
                 let takes = BTreeSet::from_iter(query.map(|it| it["name"].as_str().unwrap()));
                 let roles =
                     Vec::from_iter(operation["x-roles"].as_array().into_iter().flatten().filter_map(Value::as_str));
@@ -62,7 +62,7 @@ mod tests {
         let document: Value = serde_json::from_str(DESCRIPTION).unwrap();
         let mut open = vec![&document];
         while let Some(value) = open.pop() {
-            assert!(!resolved(&document, value).is_null() || value.is_null());
+            assert!(!resolve_ref(&document, value).is_null() || value.is_null());
             open.extend(value.as_array().into_iter().flatten());
             open.extend(value.as_object().into_iter().flat_map(|object| object.values()));
         }

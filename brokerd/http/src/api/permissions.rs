@@ -10,14 +10,14 @@ use serde::Deserialize;
 use serde::de::IgnoredAny;
 use serde_json::json;
 
-use super::absent::unsupported;
-use super::rule::Rule;
-use super::users::look;
-use super::whose::{EVERYBODY, Owner, Rules, USER_NAME, Whose};
-use crate::answer::{self, Answer, Refusal};
-use crate::call::{Call, shown};
-use crate::list::Gathering;
-use crate::listings::Asked;
+use super::acl_owner::{EVERYBODY, Owner, OwnerKind, Rules, USER_NAME};
+use super::acl_rule::Rule;
+use super::stubs::unsupported;
+use super::users::query_users;
+use crate::answer::{self, Answer, ApiError};
+use crate::call::{Call, excerpt};
+use crate::list::JsonRows;
+use crate::listings::PageRequest;
 use crate::node::Node;
 
 const SOURCE: &str = "built_in_database";
@@ -27,7 +27,7 @@ pub(super) const FILTERS: &[&str] =
 
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
-struct Given {
+struct SourceRequest {
     r#type: String,
     #[serde(default = "yes")]
     enable: bool,
@@ -40,7 +40,7 @@ const fn yes() -> bool {
     true
 }
 
-fn needs_table(node: &Node) -> Result<(), Refusal> {
+fn require_user_db(node: &Node) -> Result<(), ApiError> {
     if node.has_identities {
         return Ok(());
     }
@@ -49,63 +49,70 @@ fn needs_table(node: &Node) -> Result<(), Refusal> {
     Err(unsupported(why))
 }
 
-pub(super) async fn sources(node: &Node, _: &Call) -> Result<Answer, Refusal> {
+pub(super) async fn sources(node: &Node, _: &Call) -> Result<Answer, ApiError> {
     let own = node.has_identities.then(|| json!({ "type": SOURCE, "enable": true }));
     Ok(answer::ok(&json!({ "sources": own.as_slice() })))
 }
 
-pub(super) fn check(node: &Node, call: &Call) -> Result<(), Refusal> {
-    if node.has_identities && call.part() == SOURCE {
+pub(super) fn check(node: &Node, call: &Call) -> Result<(), ApiError> {
+    if node.has_identities && call.path_arg() == SOURCE {
         return Ok(());
     }
-    Err(Refusal::missing("NOT_FOUND", format!("there is no source `{}`", shown(call.part()))))
+    Err(ApiError::not_found("NOT_FOUND", format!("there is no source `{}`", excerpt(call.path_arg()))))
 }
 
-pub(super) async fn source_of(node: &Node, call: &Call) -> Result<Answer, Refusal> {
+pub(super) async fn get_source(node: &Node, call: &Call) -> Result<Answer, ApiError> {
     check(node, call)?;
     Ok(answer::ok(&json!({ "type": SOURCE, "enable": true })))
 }
 
 /// Succeeds although the source exists, so that scripts can create it at each start.
-pub(super) async fn source(node: &Node, call: &Call) -> Result<Answer, Refusal> {
-    needs_table(node)?;
-    let Given { r#type, enable, .. } = call.json()?;
+pub(super) async fn add_source(node: &Node, call: &Call) -> Result<Answer, ApiError> {
+    require_user_db(node)?;
+    let SourceRequest { r#type, enable, .. } = call.json()?;
     if r#type == SOURCE && enable {
-        return Ok(answer::done());
+        return Ok(answer::no_content());
     }
     Err(unsupported("only `built_in_database` is supported, and it is always enabled"))
 }
 
-fn whose(node: &Node, call: &Call) -> Result<Whose, Refusal> {
-    needs_table(node)?;
-    let (source, of) = (call.part(), call.parts.get(1).map_or("", String::as_str));
-    let whose = Whose::of(of).filter(|whose| source == SOURCE && (*whose != Whose::Everybody || call.parts.len() == 2));
-    let none = || format!("`{}` has no rules in `{}`", shown(of), shown(source));
-    whose.ok_or_else(|| Refusal::missing("NOT_FOUND", none()))
+fn owner_kind(node: &Node, call: &Call) -> Result<OwnerKind, ApiError> {
+    require_user_db(node)?;
+    let (source, of) = (call.path_arg(), call.parts.get(1).map_or("", String::as_str));
+    let whose = OwnerKind::parse(of)
+        .filter(|whose| source == SOURCE && (*whose != OwnerKind::Everybody || call.parts.len() == 2));
+    let none = || format!("`{}` has no rules in `{}`", excerpt(of), excerpt(source));
+    whose.ok_or_else(|| ApiError::not_found("NOT_FOUND", none()))
 }
 
-fn lines(rules: &[Rule]) -> Result<Vec<String>, Refusal> {
-    let lines = rules.iter().map(Rule::line).collect::<Result<Vec<_>, _>>()?;
-    check_rules(&lines).map_err(|why| Refusal::bad(format!("nothing was done: {why}")))?;
+fn to_acl_lines(rules: &[Rule]) -> Result<Vec<String>, ApiError> {
+    let lines = rules.iter().map(Rule::to_line).collect::<Result<Vec<_>, _>>()?;
+    check_rules(&lines).map_err(|why| ApiError::bad(format!("nothing was done: {why}")))?;
     Ok(lines)
 }
 
 /// The user, group or client id in the path. Fails if it has no rules.
-async fn named(node: &Node, call: &Call) -> Result<Owner, Refusal> {
-    let (whose, name) = (whose(node, call)?, call.parts.get(2).map_or("", String::as_str));
+async fn find_owner(node: &Node, call: &Call) -> Result<Owner, ApiError> {
+    let (whose, name) = (owner_kind(node, call)?, call.parts.get(2).map_or("", String::as_str));
     let owner = Owner::find(node, whose, name).await?;
     if !owner.is_listed() {
-        return Err(Refusal::missing("NOT_FOUND", format!("`{}` has no rules of its own", shown(name))));
+        return Err(ApiError::not_found("NOT_FOUND", format!("`{}` has no rules of its own", excerpt(name))));
     }
     Ok(owner)
 }
 
 /// The rules of all owners of a kind whose name contains `like`.
-async fn rows(node: &Node, kind: &str, whose: Whose, like: &str) -> Result<BTreeMap<String, Vec<String>>, Refusal> {
+async fn rows(
+    node: &Node,
+    kind: &str,
+    whose: OwnerKind,
+    like: &str,
+) -> Result<BTreeMap<String, Vec<String>>, ApiError> {
     let (mut found, mut after) = (BTreeMap::new(), String::new());
     loop {
-        let (rows, next) = look(node, IdentityQuestion { kind: kind.into(), after, ..Default::default() }).await?;
-        let wanted = rows.into_iter().filter(|row| whose.lists(row) && row.name.contains(like));
+        let (rows, next) =
+            query_users(node, IdentityQuestion { kind: kind.into(), after, ..Default::default() }).await?;
+        let wanted = rows.into_iter().filter(|row| whose.includes(row) && row.name.contains(like));
         found.extend(wanted.map(|row| (row.name, row.about.unwrap_or_default().rules)));
         if next.is_empty() {
             return Ok(found);
@@ -114,90 +121,90 @@ async fn rows(node: &Node, kind: &str, whose: Whose, like: &str) -> Result<BTree
     }
 }
 
-pub(super) async fn list(node: &Node, call: &Call) -> Result<Answer, Refusal> {
-    let whose = whose(node, call)?;
-    if whose == Whose::Everybody {
-        return Ok(answer::ok(&Owner::find(node, whose, EVERYBODY).await?.show()));
+pub(super) async fn list(node: &Node, call: &Call) -> Result<Answer, ApiError> {
+    let whose = owner_kind(node, call)?;
+    if whose == OwnerKind::Everybody {
+        return Ok(answer::ok(&Owner::find(node, whose, EVERYBODY).await?.to_rules()));
     }
     let like = match whose {
-        Whose::Clients => "like_clientid",
-        Whose::Groups => "like_group",
-        Whose::Users | Whose::Everybody => "like_username",
+        OwnerKind::Clients => "like_clientid",
+        OwnerKind::Groups => "like_group",
+        OwnerKind::Users | OwnerKind::Everybody => "like_username",
     };
     for other in FILTERS.iter().filter(|name| name.starts_with("like_") && **name != like) {
-        if call.one(other)?.is_some() {
-            return Err(Refusal::parameter(format!("`{other}` does not apply to these rules: use `{like}`")));
+        if call.param(other)?.is_some() {
+            return Err(ApiError::bad_param(format!("`{other}` does not apply to these rules: use `{like}`")));
         }
     }
-    let like = call.one(like)?.unwrap_or_default();
-    let (asked, mut gathering) = (Asked::of("rules", call)?, Gathering::default());
-    if let Some(page) = node.listings.again(&asked) {
+    let like = call.param(like)?.unwrap_or_default();
+    let (asked, mut gathering) = (PageRequest::parse("rules", call)?, JsonRows::default());
+    if let Some(page) = node.listings.cached_page(&asked) {
         return Ok(page);
     }
     let mut found = rows(node, whose.kind(), whose, like).await?;
-    if whose == Whose::Users {
+    if whose == OwnerKind::Users {
         for (name, mut rules) in rows(node, USER_NAME, whose, like).await? {
             rules.extend(found.remove(&name).unwrap_or_default());
             found.insert(name, rules);
         }
     }
     for (name, rules) in &found {
-        gathering.push(whose.show(name, rules))?;
+        gathering.push(whose.to_rules(name, rules))?;
     }
-    Ok(node.listings.first(&asked, gathering))
+    Ok(node.listings.new_page(&asked, gathering))
 }
 
-pub(super) async fn one(node: &Node, call: &Call) -> Result<Answer, Refusal> {
-    Ok(answer::ok(&named(node, call).await?.show()))
+pub(super) async fn get(node: &Node, call: &Call) -> Result<Answer, ApiError> {
+    Ok(answer::ok(&find_owner(node, call).await?.to_rules()))
 }
 
 /// Checks all rules before it stores any. Rules for everybody are replaced.
-pub(super) async fn add(node: &Node, call: &Call) -> Result<Answer, Refusal> {
-    let whose = whose(node, call)?;
+pub(super) async fn add(node: &Node, call: &Call) -> Result<Answer, ApiError> {
+    let whose = owner_kind(node, call)?;
     let mut wanted: Vec<(Owner, Vec<String>)> = Vec::new();
-    if whose == Whose::Everybody {
+    if whose == OwnerKind::Everybody {
         let given: Rules = call.json()?;
-        whose.named(&given)?;
-        wanted.push((Owner::find(node, whose, EVERYBODY).await?, lines(&given.rules)?));
+        whose.owner_name(&given)?;
+        wanted.push((Owner::find(node, whose, EVERYBODY).await?, to_acl_lines(&given.rules)?));
     } else {
         for given in call.json::<Vec<Rules>>()? {
-            let (name, lines) = (whose.named(&given)?.unwrap_or_default(), lines(&given.rules)?);
+            let (name, lines) = (whose.owner_name(&given)?.unwrap_or_default(), to_acl_lines(&given.rules)?);
             let owner = Owner::find(node, whose, &name).await?;
             if owner.has_rules() || wanted.iter().any(|(other, _)| other.name == name) {
-                let why = format!("nothing was done: `{}` already has rules: replace them with PUT", shown(&name));
-                return Err(Refusal::new(StatusCode::CONFLICT, "ALREADY_EXISTS", why));
+                let why = format!("nothing was done: `{}` already has rules: replace them with PUT", excerpt(&name));
+                return Err(ApiError::new(StatusCode::CONFLICT, "ALREADY_EXISTS", why));
             }
             wanted.push((owner, lines));
         }
     }
     for (owner, lines) in wanted {
-        owner.give(node, lines).await?;
+        owner.set_rules(node, lines).await?;
     }
-    Ok(answer::done())
+    Ok(answer::no_content())
 }
 
-pub(super) async fn change(node: &Node, call: &Call) -> Result<Answer, Refusal> {
-    let (whose, name) = (whose(node, call)?, call.parts.get(2).map_or("", String::as_str));
+pub(super) async fn update(node: &Node, call: &Call) -> Result<Answer, ApiError> {
+    let (whose, name) = (owner_kind(node, call)?, call.parts.get(2).map_or("", String::as_str));
     let given: Rules = call.json()?;
-    if whose.named(&given)?.is_some_and(|given| !given.is_empty() && given != name) {
-        return Err(Refusal::bad("nothing was done: the names in the body and in the path differ"));
+    if whose.owner_name(&given)?.is_some_and(|given| !given.is_empty() && given != name) {
+        return Err(ApiError::bad("nothing was done: the names in the body and in the path differ"));
     }
-    let lines = lines(&given.rules)?;
-    Owner::find(node, whose, name).await?.give(node, lines).await?;
-    Ok(answer::done())
+    let lines = to_acl_lines(&given.rules)?;
+    Owner::find(node, whose, name).await?.set_rules(node, lines).await?;
+    Ok(answer::no_content())
 }
 
-pub(super) async fn remove(node: &Node, call: &Call) -> Result<Answer, Refusal> {
-    named(node, call).await?.remove(node).await?;
-    Ok(answer::done())
+pub(super) async fn remove(node: &Node, call: &Call) -> Result<Answer, ApiError> {
+    find_owner(node, call).await?.remove(node).await?;
+    Ok(answer::no_content())
 }
 
-pub(super) async fn remove_all(node: &Node, call: &Call) -> Result<Answer, Refusal> {
-    match whose(node, call)? {
-        Whose::Everybody => {
-            Owner::find(node, Whose::Everybody, EVERYBODY).await?.give(node, Vec::new()).await?;
+pub(super) async fn remove_all(node: &Node, call: &Call) -> Result<Answer, ApiError> {
+    match owner_kind(node, call)? {
+        OwnerKind::Everybody => {
+            Owner::find(node, OwnerKind::Everybody, EVERYBODY).await?.set_rules(node, Vec::new()).await?;
         }
-        _ => return Err(Refusal::missing("NOT_FOUND", "name the client or user whose rules are to be deleted")),
+        _ => return Err(ApiError::not_found("NOT_FOUND", "name the client or user whose rules are to be deleted")),
     }
-    Ok(answer::done())
+    Ok(answer::no_content())
 }

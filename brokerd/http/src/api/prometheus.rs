@@ -8,11 +8,11 @@ use proto::admin::Nothing;
 use proto::admin::node_answer::Answer as Said;
 use proto::admin::node_question::Question;
 
-use super::figures::same;
+use super::metrics::aliases;
 use super::nodes::is_running;
-use crate::answer::{self, Answer, Refusal};
+use crate::answer::{self, Answer, ApiError};
 use crate::call::Call;
-use crate::node::{Node, Whom};
+use crate::node::{Node, Target};
 
 /// Names that EMQX uses only for Prometheus, with ours.
 const OTHER_NAMES: [(&str, &str); 3] = [
@@ -21,25 +21,25 @@ const OTHER_NAMES: [(&str, &str); 3] = [
     ("vm_used_memory", "memory.used.bytes"),
 ];
 
-pub(super) async fn page(node: &Node, call: &Call) -> Result<Answer, Refusal> {
-    if call.one("mode")?.is_some_and(|mode| mode != "node") {
-        return Err(Refusal::parameter("`mode` must be node: scrape each node separately"));
+pub(super) async fn scrape(node: &Node, call: &Call) -> Result<Answer, ApiError> {
+    if call.param("mode")?.is_some_and(|mode| mode != "node") {
+        return Err(ApiError::bad_param("`mode` must be node: scrape each node separately"));
     }
     let members = node.asker.members();
     let running = members.iter().filter(|member| is_running(member)).count();
-    let mut page = written(&node.subject.figures().await);
+    let mut page = render(&node.subject.figures().await);
     write(&mut page, "cluster_nodes_running", "gauge", running as u64);
     write(&mut page, "cluster_nodes_stopped", "gauge", (members.len() - running) as u64);
     write_certificates(&mut page, node).await;
-    Ok(answer::of(StatusCode::OK, "text/plain; version=0.0.4; charset=utf-8", page))
+    Ok(answer::with_bytes(StatusCode::OK, "text/plain; version=0.0.4; charset=utf-8", page))
 }
 
-fn written(figures: &[Figure]) -> String {
+fn render(figures: &[Figure]) -> String {
     let mut page = String::with_capacity(figures.len() * 96);
     for figure in figures {
         let kind = if figure.is_counter { "counter" } else { "gauge" };
         let others = OTHER_NAMES.iter().filter(|(_, own)| *own == figure.name).map(|(name, _)| *name);
-        for name in [figure.name].into_iter().chain(same(figure.name)).chain(others) {
+        for name in [figure.name].into_iter().chain(aliases(figure.name)).chain(others) {
             write(&mut page, &name.replace('.', "_"), kind, figure.value);
         }
     }
@@ -52,7 +52,7 @@ fn write(page: &mut String, name: &str, kind: &str, value: u64) {
 
 /// The expiry of the listeners' certificates, in seconds since 1970. On an error, the other metrics are still served.
 async fn write_certificates(page: &mut String, node: &Node) {
-    let said = node.ask(Question::Certificates(Nothing {}), Whom::One(node.asker.name())).await;
+    let said = node.ask(Question::Certificates(Nothing {}), Target::One(node.asker.name())).await;
     let rows = said.into_iter().flatten().flat_map(|(_, said)| match said {
         Said::Certificates(certificates) => certificates.rows,
         _ => Vec::new(),
@@ -67,9 +67,9 @@ async fn write_certificates(page: &mut String, node: &Node) {
 }
 
 #[test]
-fn a_figure_has_each_name_of_emqx() {
+fn metrics_have_all_emqx_aliases() {
     let figure = |name, is_counter| Figure { name, value: 3, is_counter, help: "" };
-    let page = written(&[figure("packets.connect.received", true), figure("subscriptions.count", false)]);
+    let page = render(&[figure("packets.connect.received", true), figure("subscriptions.count", false)]);
     let names: Vec<&str> = page.lines().filter_map(|line| line.strip_suffix(" 3")).collect();
     let wanted = [
         "emqx_packets_connect_received",

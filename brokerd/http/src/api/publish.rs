@@ -12,17 +12,17 @@ use mqtt::{Message, Qos, ReasonCode, topic};
 use serde::Deserialize;
 use serde_json::{Value, json};
 
-use crate::answer::{self, Answer, Refusal};
-use crate::call::{Call, shown};
+use crate::answer::{self, Answer, ApiError};
+use crate::call::{Call, excerpt};
 use crate::node::Node;
 
 /// How long a peer or the store may take to accept a message.
 const TIMEOUT: Duration = Duration::from_secs(10);
-const LIMIT: usize = 1000;
+const MAX_BULK: usize = 1000;
 
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
-struct Wish {
+struct PublishBody {
     topic: String,
     #[serde(default)]
     payload: String,
@@ -68,73 +68,73 @@ impl Properties {
         for (id, value) in [(3, &self.content_type), (8, &self.response_topic), (9, &self.correlation_data)] {
             if let Some(value) = value {
                 out.push(id);
-                text(&mut out, value);
+                write_string(&mut out, value);
             }
         }
         for (name, value) in &self.user_properties {
             out.push(38);
-            text(&mut out, name);
-            text(&mut out, value);
+            write_string(&mut out, name);
+            write_string(&mut out, value);
         }
         out
     }
 }
 
 /// A text that is too long gets an invalid length, which the later check of all properties detects.
-fn text(out: &mut Vec<u8>, text: &str) {
+fn write_string(out: &mut Vec<u8>, text: &str) {
     out.extend(u16::try_from(text.len()).unwrap_or(0).to_be_bytes());
     out.extend(text.as_bytes());
 }
 
-struct Ready {
-    name: String,
+struct Validated {
+    client_id: String,
     message: Message,
     expires_in: Option<u32>,
 }
 
-impl Wish {
-    fn ready(self) -> Result<Ready, Refusal> {
+impl PublishBody {
+    fn validate(self) -> Result<Validated, ApiError> {
         let name = &self.topic;
         let last = if topic::is_delayed(name) { delayed_topic(name).unwrap_or_default() } else { name };
         if !topic::valid_name(name) || last.is_empty() || matches!(last.split('/').next(), Some("$SYS" | "$rule")) {
             let why = format!(
                 "`{}` is not a topic to publish to: it is empty, contains a wildcard, has an invalid delay, or belongs to \
                  the broker",
-                shown(name)
+                excerpt(name)
             );
-            return Err(Refusal::new(StatusCode::BAD_REQUEST, TOPIC, why));
+            return Err(ApiError::new(StatusCode::BAD_REQUEST, BAD_TOPIC, why));
         }
-        let Some(qos) = Qos::from_bits(self.qos) else { return Err(Refusal::bad("`qos` must be 0, 1 or 2")) };
+        let Some(qos) = Qos::from_bits(self.qos) else { return Err(ApiError::bad("`qos` must be 0, 1 or 2")) };
         let payload = match self.payload_encoding {
             Encoding::Plain => self.payload.into_bytes(),
             Encoding::Base64 => STANDARD
                 .decode(&self.payload)
-                .map_err(|error| Refusal::bad(format!("`payload` is not base64: {error}")))?,
+                .map_err(|error| ApiError::bad(format!("`payload` is not base64: {error}")))?,
         };
         let properties = self.properties.encode();
         if !check_forwardable(&properties) {
-            return Err(Refusal::bad("`properties` has a value that is too long, or an invalid topic"));
+            return Err(ApiError::bad("`properties` has a value that is too long, or an invalid topic"));
         }
         let mut message = Message::new(name, &properties, &payload);
         (message.qos, message.retain) = (qos, self.retain);
-        Ok(Ready { name: self.clientid, message, expires_in: self.properties.message_expiry_interval })
+        Ok(Validated { client_id: self.clientid, message, expires_in: self.properties.message_expiry_interval })
     }
 }
 
 /// EMQX answers this error with a reason code.
-const TOPIC: &str = "TOPIC_NAME_INVALID";
+const BAD_TOPIC: &str = "TOPIC_NAME_INVALID";
 
 /// Answers like EMQX, with the reason code of a PUBACK.
-fn wrong(refusal: Refusal) -> Result<Answer, Refusal> {
-    if refusal.code != TOPIC {
+fn error_response(refusal: ApiError) -> Result<Answer, ApiError> {
+    if refusal.code != BAD_TOPIC {
         return Err(refusal);
     }
-    let said = json!({ "reason_code": 144, "code": TOPIC, "message": refusal.message });
+    let said = json!({ "reason_code": 144, "code": BAD_TOPIC, "message": refusal.message });
     Ok(answer::json(StatusCode::BAD_REQUEST, &said))
 }
 
-async fn publish(node: &Node, ready: Ready) -> (StatusCode, Value) {
-    let publishing = node.workers.publish(&ready.name, ready.message, ready.expires_in);
+async fn publish(node: &Node, ready: Validated) -> (StatusCode, Value) {
+    let publishing = node.workers.publish(&ready.client_id, ready.message, ready.expires_in);
     let refused =
         |reason: u8, why: &str| (StatusCode::SERVICE_UNAVAILABLE, json!({ "reason_code": reason, "message": why }));
     match tokio::time::timeout(TIMEOUT, publishing).await {
@@ -162,25 +162,28 @@ async fn publish(node: &Node, ready: Ready) -> (StatusCode, Value) {
     }
 }
 
-pub(super) async fn one(node: &Node, call: &Call) -> Result<Answer, Refusal> {
-    let ready = match call.json::<Wish>()?.ready() {
+pub(super) async fn single(node: &Node, call: &Call) -> Result<Answer, ApiError> {
+    let ready = match call.json::<PublishBody>()?.validate() {
         Ok(ready) => ready,
-        Err(refusal) => return wrong(refusal),
+        Err(refusal) => return error_response(refusal),
     };
     let (status, said) = publish(node, ready).await;
     Ok(answer::json(status, &said))
 }
 
 /// Accepts all messages or none. Each has its own result, and the worst one determines the status.
-pub(super) async fn many(node: &Node, call: &Call) -> Result<Answer, Refusal> {
-    let wishes: Vec<Wish> = call.json()?;
-    if wishes.len() > LIMIT {
-        return Err(Refusal::bad(format!("the request has {} messages; at most {LIMIT} are allowed", wishes.len())));
+pub(super) async fn bulk(node: &Node, call: &Call) -> Result<Answer, ApiError> {
+    let wishes: Vec<PublishBody> = call.json()?;
+    if wishes.len() > MAX_BULK {
+        return Err(ApiError::bad(format!(
+            "the request has {} messages; at most {MAX_BULK} are allowed",
+            wishes.len()
+        )));
     }
-    let ready: Result<Vec<Ready>, Refusal> = wishes.into_iter().map(Wish::ready).collect();
+    let ready: Result<Vec<Validated>, ApiError> = wishes.into_iter().map(PublishBody::validate).collect();
     let ready = match ready {
         Ok(ready) => ready,
-        Err(refusal) => return wrong(refusal),
+        Err(refusal) => return error_response(refusal),
     };
     let (mut worst, mut said) = (StatusCode::OK, Vec::new());
     for ready in ready {
@@ -196,38 +199,38 @@ mod tests {
     #![allow(clippy::unwrap_used, clippy::expect_used)]
     use super::*;
 
-    fn ready(wish: Value) -> Result<Message, &'static str> {
-        let wish: Wish = serde_json::from_value(wish).map_err(|_| "json")?;
-        wish.ready().map(|ready| ready.message).map_err(|refusal| refusal.code)
+    fn validate(wish: Value) -> Result<Message, &'static str> {
+        let wish: PublishBody = serde_json::from_value(wish).map_err(|_| "json")?;
+        wish.validate().map(|ready| ready.message).map_err(|refusal| refusal.code)
     }
 
     #[test]
-    fn a_message_is_what_was_asked_for() {
+    fn message_matches_request() {
         let properties =
             json!({ "content_type": "text/plain", "user_properties": { "a": "b" }, "message_expiry_interval": 5 });
         let wish = json!({ "topic": "a/b", "payload": "AAE=", "payload_encoding": "base64", "qos": 2, "retain": true,
                            "properties": properties });
-        let message = ready(wish).unwrap();
+        let message = validate(wish).unwrap();
         assert_eq!((message.topic(), message.payload(), message.retain), ("a/b", &[0, 1][..], true));
         assert_eq!(message.properties(), b"\x03\x00\x0atext/plain\x26\x00\x01a\x00\x01b");
     }
 
     #[test]
-    fn what_could_not_be_done_is_refused() {
+    fn invalid_request_is_refused() {
         for (wish, code) in [
-            (json!({ "topic": "a/#" }), TOPIC),
-            (json!({ "topic": "" }), TOPIC),
-            (json!({ "topic": "$SYS/a" }), TOPIC),
-            (json!({ "topic": "$delayed/soon/a" }), TOPIC),
-            (json!({ "topic": "$delayed/5/$SYS/a" }), TOPIC),
-            (json!({ "topic": "$delayed/99999999999/a" }), TOPIC),
+            (json!({ "topic": "a/#" }), BAD_TOPIC),
+            (json!({ "topic": "" }), BAD_TOPIC),
+            (json!({ "topic": "$SYS/a" }), BAD_TOPIC),
+            (json!({ "topic": "$delayed/soon/a" }), BAD_TOPIC),
+            (json!({ "topic": "$delayed/5/$SYS/a" }), BAD_TOPIC),
+            (json!({ "topic": "$delayed/99999999999/a" }), BAD_TOPIC),
             (json!({ "topic": "a", "qos": 3 }), "BAD_REQUEST"),
             (json!({ "topic": "a", "payload": "%", "encoding": "base64" }), "BAD_REQUEST"),
             (json!({ "topic": "a", "properties": { "response_topic": "a/#" } }), "BAD_REQUEST"),
             (json!({ "topic": "a", "properties": { "content_type": "x".repeat(70_000) } }), "BAD_REQUEST"),
             (json!({ "topic": "a", "at": 5 }), "json"),
         ] {
-            assert_eq!(ready(wish.clone()), Err(code), "{wish}");
+            assert_eq!(validate(wish.clone()), Err(code), "{wish}");
         }
     }
 }

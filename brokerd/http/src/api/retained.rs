@@ -8,70 +8,70 @@ use proto::admin::{ListQuestion, NodeAnswer};
 use proto::lists::Rows;
 use serde_json::json;
 
-use super::time::known;
-use crate::answer::{self, Answer, Refusal};
-use crate::call::{Call, shown};
-use crate::list::Gathering;
-use crate::listings::Asked;
-use crate::node::{Node, Whom};
+use super::time::nonzero;
+use crate::answer::{self, Answer, ApiError};
+use crate::call::{Call, excerpt};
+use crate::list::JsonRows;
+use crate::listings::PageRequest;
+use crate::node::{Node, Target};
 
 pub(super) const FILTERS: &[&str] = &["page", "limit", "_page", "_limit", "topic"];
 
 /// Asks only this node, because all nodes of a cluster have the same retained messages.
-pub(super) async fn list(node: &Node, call: &Call) -> Result<Answer, Refusal> {
-    let (asked, mut gathering) = (Asked::of("retained", call)?, Gathering::default());
-    if let Some(page) = node.listings.again(&asked) {
+pub(super) async fn list(node: &Node, call: &Call) -> Result<Answer, ApiError> {
+    let (asked, mut gathering) = (PageRequest::parse("retained", call)?, JsonRows::default());
+    if let Some(page) = node.listings.cached_page(&asked) {
         return Ok(page);
     }
-    let question = ListQuestion { only: call.one("topic")?.map(str::to_owned), ..ListQuestion::default() };
-    let mut pages = node.pages(Question::Retained(question), Whom::One(node.asker.name()), 0)?;
+    let question = ListQuestion { only: call.param("topic")?.map(str::to_owned), ..ListQuestion::default() };
+    let mut pages = node.pages(Question::Retained(question), Target::One(node.asker.name()), 0)?;
     while let Some((_, NodeAnswer { answer, .. })) = pages.next().await? {
         for topic in answer.map(String::of).unwrap_or_default() {
             gathering.push(json!({ "topic": topic }))?;
         }
     }
-    Ok(node.listings.first(&asked, gathering))
+    Ok(node.listings.new_page(&asked, gathering))
 }
 
 /// The message in EMQX's format, without its publisher, who is not stored.
-pub(super) async fn one(node: &Node, call: &Call) -> Result<Answer, Refusal> {
-    let topic = call.part();
-    let said = node.ask(Question::RetainedMessage(topic.to_owned()), Whom::One(node.asker.name())).await?.pop();
+pub(super) async fn get(node: &Node, call: &Call) -> Result<Answer, ApiError> {
+    let topic = call.path_arg();
+    let said = node.ask(Question::RetainedMessage(topic.to_owned()), Target::One(node.asker.name())).await?.pop();
     match said {
         Some((_, Said::RetainedMessage(found))) if !found.is_missing => Ok(answer::ok(&json!({
             "topic": topic,
             "qos": found.qos,
-            "publish_at": known(found.at),
+            "publish_at": nonzero(found.at),
             "payload": STANDARD.encode(found.payload),
         }))),
         _ => Err(missing(topic)),
     }
 }
 
-fn missing(topic: &str) -> Refusal {
-    Refusal::missing("NOT_FOUND", format!("no message is retained for `{}`", shown(topic)))
+fn missing(topic: &str) -> ApiError {
+    ApiError::not_found("NOT_FOUND", format!("no message is retained for `{}`", excerpt(topic)))
 }
 
-pub(super) async fn remove_all(node: &Node, _: &Call) -> Result<Answer, Refusal> {
+pub(super) async fn remove_all(node: &Node, _: &Call) -> Result<Answer, ApiError> {
     let question = Question::RetainerClean(ListQuestion::default());
-    node.order(question, Whom::One(node.asker.name()))?.all().await?;
-    Ok(answer::done())
+    node.command(question, Target::One(node.asker.name()))?.all().await?;
+    Ok(answer::no_content())
 }
 
 /// Accepts topics but no filters. A wildcard would delete more than the path names.
-pub(super) async fn remove(node: &Node, call: &Call) -> Result<Answer, Refusal> {
-    let topic = call.part();
+pub(super) async fn remove(node: &Node, call: &Call) -> Result<Answer, ApiError> {
+    let topic = call.path_arg();
     if !mqtt::topic::valid_name(topic) {
-        return Err(Refusal::bad(format!(
+        return Err(ApiError::bad(format!(
             "`{}` is not a topic: for filters, use `brokerctl retainer clean`",
-            shown(topic)
+            excerpt(topic)
         )));
     }
     let question = ListQuestion { only: Some(topic.to_owned()), ..ListQuestion::default() };
-    let answers = node.order(Question::RetainerClean(question), Whom::One(node.asker.name()))?.all().await?;
+    let answers = node.command(Question::RetainerClean(question), Target::One(node.asker.name()))?.all().await?;
     let removed = answers.iter().any(|(_, said)| matches!(said, Said::Cleaned(cleaned) if cleaned.messages > 0));
     if removed {
-        return Ok(answer::done());
+        return Ok(answer::no_content());
     }
     Err(missing(topic))
 }

@@ -10,17 +10,17 @@ use proto::admin::{ListQuestion, RuleOrder};
 use proto::rules::ClusterRule;
 use serde_json::{Map, Value, json};
 
-use super::time::At;
-use crate::answer::{self, Answer, Changed, Refusal};
-use crate::call::{Call, shown};
+use super::time::Timestamp;
+use crate::answer::{self, Answer, ApiError, ChangedNames};
+use crate::call::{Call, excerpt};
 use crate::list::Page;
-use crate::node::{Node, Whom};
+use crate::node::{Node, Target};
 
 pub(super) const FILTERS: &[&str] = &["page", "limit", "_page", "_limit", "like_id", "enable"];
 
-async fn gather(node: &Node, only: Option<&str>) -> Result<BTreeMap<String, ClusterRule>, Refusal> {
+async fn fetch_rules(node: &Node, only: Option<&str>) -> Result<BTreeMap<String, ClusterRule>, ApiError> {
     let question = Question::Rules(ListQuestion { only: only.map(str::to_owned), ..ListQuestion::default() });
-    let (mut pages, mut rules) = (node.pages(question, Whom::All, 0)?, BTreeMap::new());
+    let (mut pages, mut rules) = (node.pages(question, Target::All, 0)?, BTreeMap::new());
     while let Some((name, page)) = pages.next().await? {
         if let Some(Said::Rules(states)) = page.answer {
             ClusterRule::gather(&mut rules, &name, states.rows);
@@ -29,12 +29,12 @@ async fn gather(node: &Node, only: Option<&str>) -> Result<BTreeMap<String, Clus
     Ok(rules)
 }
 
-async fn find(node: &Node, id: &str) -> Result<ClusterRule, Refusal> {
-    gather(node, Some(id)).await?.remove(id).ok_or_else(|| unknown(id))
+async fn find(node: &Node, id: &str) -> Result<ClusterRule, ApiError> {
+    fetch_rules(node, Some(id)).await?.remove(id).ok_or_else(|| unknown(id))
 }
 
-fn unknown(id: &str) -> Refusal {
-    Refusal::missing("NOT_FOUND", format!("there is no rule `{}`", shown(id)))
+fn unknown(id: &str) -> ApiError {
+    ApiError::not_found("NOT_FOUND", format!("there is no rule `{}`", excerpt(id)))
 }
 
 fn row(rule: &ClusterRule) -> Value {
@@ -45,39 +45,41 @@ fn row(rule: &ClusterRule) -> Value {
     row
 }
 
-pub(super) async fn list(node: &Node, call: &Call) -> Result<Answer, Refusal> {
-    let (page, like, enable) = (Page::of(call)?, call.one("like_id")?.unwrap_or_default(), call.flag("enable")?);
+pub(super) async fn list(node: &Node, call: &Call) -> Result<Answer, ApiError> {
+    let (page, like, enable) = (Page::parse(call)?, call.param("like_id")?.unwrap_or_default(), call.flag("enable")?);
     let with_metrics = |rule: &ClusterRule| {
         let mut row = row(rule);
         row["metrics"] = json!(rule.total().named());
         row
     };
-    let rules = gather(node, None).await?;
+    let rules = fetch_rules(node, None).await?;
     let rows = rules.values().filter(|rule| rule.state.id.contains(like)).map(with_metrics);
     let rows: Vec<_> = rows.filter(|row| enable.is_none_or(|enable| row["enable"] == enable)).collect();
-    page.of_all(rows.iter(), rows.len() as u64)
+    page.select(rows.iter(), rows.len() as u64)
 }
 
-pub(super) async fn one(node: &Node, call: &Call) -> Result<Answer, Refusal> {
-    Ok(answer::ok(&row(&find(node, call.part()).await?)))
+pub(super) async fn get(node: &Node, call: &Call) -> Result<Answer, ApiError> {
+    Ok(answer::ok(&row(&find(node, call.path_arg()).await?)))
 }
 
-pub(super) async fn add(node: &Node, call: &Call) -> Result<Answer, Refusal> {
+pub(super) async fn add(node: &Node, call: &Call) -> Result<Answer, ApiError> {
     let mut given: Map<String, Value> = call.json()?;
     let id = match given.remove("id") {
         Some(Value::String(id)) if !id.is_empty() => id,
         None | Some(Value::Null | Value::String(_)) => format!("rule_{:012x}", platform::random() >> 16),
-        Some(other) => return Err(Refusal::bad(format!("id: `{}` is no text: quote it", shown(&other.to_string())))),
+        Some(other) => {
+            return Err(ApiError::bad(format!("id: `{}` is no text: quote it", excerpt(&other.to_string()))));
+        }
     };
     change(node, What::Add, &id, given, StatusCode::CREATED).await
 }
 
-pub(super) async fn update(node: &Node, call: &Call) -> Result<Answer, Refusal> {
-    change(node, What::Update, call.part(), call.json()?, StatusCode::OK).await
+pub(super) async fn update(node: &Node, call: &Call) -> Result<Answer, ApiError> {
+    change(node, What::Update, call.path_arg(), call.json()?, StatusCode::OK).await
 }
 
-pub(super) async fn remove(node: &Node, call: &Call) -> Result<Answer, Refusal> {
-    change(node, What::Delete, call.part(), Map::new(), StatusCode::NO_CONTENT).await
+pub(super) async fn remove(node: &Node, call: &Call) -> Result<Answer, ApiError> {
+    change(node, What::Delete, call.path_arg(), Map::new(), StatusCode::NO_CONTENT).await
 }
 
 /// Sends the command to this node only, which informs the others.
@@ -87,40 +89,40 @@ async fn change(
     id: &str,
     given: Map<String, Value>,
     status: StatusCode,
-) -> Result<Answer, Refusal> {
+) -> Result<Answer, ApiError> {
     let order = RuleOrder { what: what.into(), id: id.to_owned(), definition: Value::Object(given).to_string() };
-    let said = node.order(Question::Rule(order), Whom::One(node.asker.name()))?.all().await?.pop();
+    let said = node.command(Question::Rule(order), Target::One(node.asker.name()))?.all().await?.pop();
     let Some((name, Said::RuleChanged(changed))) = said else {
-        return Err(Refusal::bad("unsupported answer of another version"));
+        return Err(ApiError::bad("unsupported answer of another version"));
     };
     if !changed.why.is_empty() {
-        return Err(if changed.is_unknown { unknown(id) } else { Refusal::bad(changed.why) });
+        return Err(if changed.is_unknown { unknown(id) } else { ApiError::bad(changed.why) });
     }
     let failed = changed.nodes.iter().filter(|told| !told.error.is_empty());
     let failed: Vec<_> = failed.map(|told| format!("`{}`: {}", told.node, told.error)).collect();
     if !failed.is_empty() {
-        let why = format!("the rule `{}` was changed, but not confirmed by {}", shown(id), failed.join("; "));
-        return Err(Refusal::new(StatusCode::INTERNAL_SERVER_ERROR, "NODE_DOWN", why));
+        let why = format!("the rule `{}` was changed, but not confirmed by {}", excerpt(id), failed.join("; "));
+        return Err(ApiError::new(StatusCode::INTERNAL_SERVER_ERROR, "NODE_DOWN", why));
     }
-    let mut answer = answer::done();
+    let mut answer = answer::no_content();
     if what != What::Delete {
         // Only the other nodes know whether they have the rule's bridges. The change holds even if they do not answer.
-        let mut rules = gather(node, Some(id)).await.unwrap_or_default();
+        let mut rules = fetch_rules(node, Some(id)).await.unwrap_or_default();
         if rules.is_empty() {
             ClusterRule::gather(&mut rules, &name, changed.rule.into_iter().collect());
         }
         answer = answer::json(status, &row(rules.get(id).ok_or_else(|| unknown(id))?));
     }
-    answer.extensions_mut().insert(Changed(vec![id.to_owned()]));
+    answer.extensions_mut().insert(ChangedNames(vec![id.to_owned()]));
     Ok(answer)
 }
 
-pub(super) async fn metrics(node: &Node, call: &Call) -> Result<Answer, Refusal> {
-    let rule = find(node, call.part()).await?;
+pub(super) async fn metrics(node: &Node, call: &Call) -> Result<Answer, ApiError> {
+    let rule = find(node, call.path_arg()).await?;
     let nodes = rule.counts.iter().map(|(node, counts)| json!({ "node": node, "metrics": counts.named() }));
     let errors = rule.last_errors().into_iter();
-    let errors =
-        errors.map(|(node, it)| json!({ "at": At(it.at), "node": node, "topic": it.topic, "message": it.message }));
+    let errors = errors
+        .map(|(node, it)| json!({ "at": Timestamp(it.at), "node": node, "topic": it.topic, "message": it.message }));
     Ok(answer::ok(&json!({
         "id": rule.state.id,
         "metrics": rule.total().named(),
@@ -129,8 +131,8 @@ pub(super) async fn metrics(node: &Node, call: &Call) -> Result<Answer, Refusal>
     })))
 }
 
-pub(super) async fn reset(node: &Node, call: &Call) -> Result<Answer, Refusal> {
-    let said = node.order(Question::RuleReset(call.part().to_owned()), Whom::All)?.all().await?;
+pub(super) async fn reset(node: &Node, call: &Call) -> Result<Answer, ApiError> {
+    let said = node.command(Question::RuleReset(call.path_arg().to_owned()), Target::All)?.all().await?;
     let is_found = said.iter().any(|(_, said)| matches!(said, Said::Ordered(ordered) if ordered.is_found));
-    if is_found { Ok(answer::done()) } else { Err(unknown(call.part())) }
+    if is_found { Ok(answer::no_content()) } else { Err(unknown(call.path_arg())) }
 }

@@ -13,9 +13,9 @@ use rules::{Context, Definition, Event, Input, Limits};
 use serde::Deserialize;
 use serde_json::{Map, Value, json};
 
-use crate::answer::{self, Answer, Refusal};
-use crate::call::{Call, shown};
-use crate::node::{Node, Whom};
+use crate::answer::{self, Answer, ApiError};
+use crate::call::{Call, excerpt};
+use crate::node::{Node, Target};
 
 const MAX_SECONDS: u64 = 10;
 
@@ -40,7 +40,7 @@ struct Trial {
     seconds: u64,
 }
 
-pub(super) async fn test(node: &Node, call: &Call) -> Result<Answer, Refusal> {
+pub(super) async fn test(node: &Node, call: &Call) -> Result<Answer, ApiError> {
     let (Test { sql, context: fields, actions, on_error }, has_details) = (call.json()?, call.flag("details")?);
     // The output for a bridge shows its templates, which may contain a token.
     let is_administrator = call.caller.as_ref().is_some_and(|caller| caller.role.may(Need::Govern));
@@ -48,34 +48,34 @@ pub(super) async fn test(node: &Node, call: &Call) -> Result<Answer, Refusal> {
         |action: &Value| action.get("function").unwrap_or(action).as_str().is_some_and(|it| it.contains(':'));
     if !is_administrator && actions.iter().any(is_bridge) {
         let why = "only an administrator may see the outputs for a bridge: test the rule without these actions";
-        return Err(Refusal::new(StatusCode::FORBIDDEN, "UNAUTHORIZED_ROLE", why));
+        return Err(ApiError::new(StatusCode::FORBIDDEN, "UNAUTHORIZED_ROLE", why));
     }
     let definition = Definition { id: "test".into(), sql, actions, on_error, ..Definition::default() };
-    let rule = node.workers.rulebook().compile(definition).map_err(|mistake| Refusal::bad(mistake.to_string()))?;
+    let rule = node.workers.rulebook().compile(definition).map_err(|mistake| ApiError::bad(mistake.to_string()))?;
     let report = rule.test(Input::Context(&context(fields)?), Limits::default());
     if has_details == Some(true) {
         return Ok(answer::ok(&report));
     }
     match (&report.error, report.rows.first()) {
-        (Some(error), _) => Err(Refusal::bad(error)),
+        (Some(error), _) => Err(ApiError::bad(error)),
         (None, None) => {
             let why = report.reasons.first().map_or("the rule has no row for this message", String::as_str);
-            Err(Refusal::new(StatusCode::PRECONDITION_FAILED, "NOT_MATCH", why))
+            Err(ApiError::new(StatusCode::PRECONDITION_FAILED, "NOT_MATCH", why))
         }
         (None, Some(_)) if rule.has_loop() => Ok(answer::ok(&report.rows)),
         (None, Some(row)) => Ok(answer::ok(row)),
     }
 }
 
-fn context(mut fields: Map<String, Value>) -> Result<Context, Refusal> {
+fn context(mut fields: Map<String, Value>) -> Result<Context, ApiError> {
     if let Some(kind) = fields.remove("event_type") {
         let event = match kind.as_str().unwrap_or_default() {
             "message_publish" => "message.publish",
             of_bridge if of_bridge.starts_with("$bridges/mqtt:") => of_bridge,
             other => Event::named(other).map(Event::name).ok_or_else(|| {
                 let known = Event::ALL.map(|event| event.name().replace('.', "_")).join(", ");
-                let given = shown(&kind.to_string());
-                Refusal::bad(format!("context.event_type: {given} is unknown: write message_publish, {known}"))
+                let given = excerpt(&kind.to_string());
+                ApiError::bad(format!("context.event_type: {given} is unknown: write message_publish, {known}"))
             })?,
         };
         fields.insert("event".into(), event.into());
@@ -87,17 +87,17 @@ fn context(mut fields: Map<String, Value>) -> Result<Context, Refusal> {
 }
 
 /// If the caller disconnects, the nodes end the trial after its time.
-pub(super) async fn live(node: &Node, call: &Call) -> Result<Answer, Refusal> {
+pub(super) async fn try_live(node: &Node, call: &Call) -> Result<Answer, ApiError> {
     let Trial { sql, actions, on_error, seconds } = call.json()?;
     if !(1..=MAX_SECONDS).contains(&seconds) {
-        return Err(Refusal::bad(format!("`seconds` must be 1 to {MAX_SECONDS}, not {seconds}")));
+        return Err(ApiError::bad(format!("`seconds` must be 1 to {MAX_SECONDS}, not {seconds}")));
     }
     let definition = json!({ "sql": sql, "actions": actions, "on_error": on_error }).to_string();
     let (trial, lasts_ms) = (platform::random(), seconds * 1000);
-    let started = order(node, TrialOrder { what: What::Start.into(), trial, definition, lasts_ms }).await;
+    let started = execute(node, TrialOrder { what: What::Start.into(), trial, definition, lasts_ms }).await;
     let started = started.and_then(|results| match results.into_iter().find(|(_, result)| !result.why.is_empty()) {
-        Some((_, result)) if result.is_mistake => Err(Refusal::bad(result.why)),
-        Some((name, result)) => Err(Refusal::new(
+        Some((_, result)) if result.is_mistake => Err(ApiError::bad(result.why)),
+        Some((name, result)) => Err(ApiError::new(
             StatusCode::SERVICE_UNAVAILABLE,
             "SERVICE_UNAVAILABLE",
             format!("`{name}`: {}", result.why),
@@ -107,7 +107,7 @@ pub(super) async fn live(node: &Node, call: &Call) -> Result<Answer, Refusal> {
     if started.is_ok() {
         tokio::time::sleep(Duration::from_secs(seconds)).await;
     }
-    let results = order(node, TrialOrder { what: What::End.into(), trial, ..TrialOrder::default() }).await;
+    let results = execute(node, TrialOrder { what: What::End.into(), trial, ..TrialOrder::default() }).await;
     let results = started.and(results)?;
     let total: RuleCounts = results.iter().filter_map(|(_, result)| result.counts).sum();
     let mut samples = Vec::new();
@@ -121,8 +121,8 @@ pub(super) async fn live(node: &Node, call: &Call) -> Result<Answer, Refusal> {
     Ok(answer::ok(&json!({ "metrics": metrics, "samples": samples })))
 }
 
-async fn order(node: &Node, order: TrialOrder) -> Result<Vec<(String, TrialResult)>, Refusal> {
-    let said = node.order(Question::RuleTrial(order), Whom::All)?.all().await?;
+async fn execute(node: &Node, order: TrialOrder) -> Result<Vec<(String, TrialResult)>, ApiError> {
+    let said = node.command(Question::RuleTrial(order), Target::All)?.all().await?;
     let result = |(name, said)| if let Said::RuleTrial(result) = said { Some((name, result)) } else { None };
     Ok(said.into_iter().filter_map(result).collect())
 }

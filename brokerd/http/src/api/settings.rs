@@ -8,9 +8,9 @@ use serde::Deserialize;
 use serde::de::IgnoredAny;
 use serde_json::{Value, json};
 
-use crate::answer::{self, Answer, Refusal};
-use crate::call::{Call, shown};
-use crate::node::{Node, Whom};
+use crate::answer::{self, Answer, ApiError};
+use crate::call::{Call, excerpt};
+use crate::node::{Node, Target};
 
 struct Settings {
     /// The result for a client without a matching rule: `allow` or `deny`.
@@ -22,8 +22,8 @@ struct Settings {
 }
 
 impl Settings {
-    async fn of(node: &Node) -> Result<Self, Refusal> {
-        let said = node.ask(Question::Settings(Nothing {}), Whom::One(node.asker.name())).await?;
+    async fn fetch(node: &Node) -> Result<Self, ApiError> {
+        let said = node.ask(Question::Settings(Nothing {}), Target::One(node.asker.name())).await?;
         let rows = said.into_iter().flat_map(|(_, said)| match said {
             Said::Settings(settings) => settings.rows,
             _ => Vec::new(),
@@ -50,13 +50,13 @@ impl Settings {
     }
 }
 
-pub(super) async fn get(node: &Node, _: &Call) -> Result<Answer, Refusal> {
-    Settings::of(node).await.map(|settings| settings.answer())
+pub(super) async fn get(node: &Node, _: &Call) -> Result<Answer, ApiError> {
+    Settings::fetch(node).await.map(|settings| settings.answer())
 }
 
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
-struct Given {
+struct SettingsUpdate {
     no_match: Option<String>,
     deny_action: Option<String>,
     /// Ignored: the configuration has it.
@@ -65,8 +65,8 @@ struct Given {
 }
 
 /// Succeeds if nothing would change, so that scripts can send the settings at each start.
-pub(super) async fn put(node: &Node, call: &Call) -> Result<Answer, Refusal> {
-    let (given, settings): (Given, _) = (call.json()?, Settings::of(node).await?);
+pub(super) async fn put(node: &Node, call: &Call) -> Result<Answer, ApiError> {
+    let (given, settings): (SettingsUpdate, _) = (call.json()?, Settings::fetch(node).await?);
     for (name, given, own, instead) in [
         (
             "no_match",
@@ -77,18 +77,18 @@ pub(super) async fn put(node: &Node, call: &Call) -> Result<Answer, Refusal> {
         ("deny_action", given.deny_action, &settings.deny_action, "set `mqtt.deny_action` on every node"),
     ] {
         if let Some(other) = given.filter(|given| given != own) {
-            let why = format!("nothing was done: `{name}` is `{own}`, not `{}`: {instead}", shown(&other));
-            return Err(Refusal::bad(why));
+            let why = format!("nothing was done: `{name}` is `{own}`, not `{}`: {instead}", excerpt(&other));
+            return Err(ApiError::bad(why));
         }
     }
     Ok(settings.answer())
 }
 
 /// Only external sources have a cache. Scripts call this after each change of a rule, which must not reload the files.
-pub(super) async fn empty_cache(node: &Node, _: &Call) -> Result<Answer, Refusal> {
-    if Settings::of(node).await?.cache.is_some() {
+pub(super) async fn clear_cache(node: &Node, _: &Call) -> Result<Answer, ApiError> {
+    if Settings::fetch(node).await?.cache.is_some() {
         // A node clears its cache even if one of its files has an error.
-        node.ask(Question::AuthReload(Nothing {}), Whom::All).await?;
+        node.ask(Question::AuthReload(Nothing {}), Target::All).await?;
     }
-    Ok(answer::done())
+    Ok(answer::no_content())
 }

@@ -8,11 +8,11 @@ use proto::admin::{ListQuestion, Subscription};
 use proto::lists::Rows;
 use serde::Serialize;
 
-use crate::answer::{self, Answer, Refusal};
-use crate::call::{Call, shown};
-use crate::list::{Decide, Wanted};
-use crate::listings::Asked;
-use crate::node::{Node, Whom};
+use crate::answer::{self, Answer, ApiError};
+use crate::call::{Call, excerpt};
+use crate::list::{ListQuery, Predicate};
+use crate::listings::PageRequest;
+use crate::node::{Node, Target};
 
 pub(super) const FILTERS: &[&str] = &[
     "page",
@@ -28,7 +28,7 @@ pub(super) const FILTERS: &[&str] = &[
     "message_topic",
 ];
 
-pub(super) const TOPICS: &[&str] = &["page", "limit", "_page", "_limit", "topic", "node"];
+pub(super) const TOPIC_PARAMS: &[&str] = &["page", "limit", "_page", "_limit", "topic", "node"];
 
 #[derive(Serialize)]
 pub(super) struct Row<'a> {
@@ -56,7 +56,7 @@ pub(super) fn row<'a>(subscription: &'a Subscription, node: &'a str) -> Row<'a> 
 }
 
 /// Splits a shared subscription into group and filter. Others have no group.
-fn taken_apart(subscription: &str) -> (Option<&str>, &str) {
+fn split_group(subscription: &str) -> (Option<&str>, &str) {
     match topic::parse_share_or_queue(subscription) {
         Some((group, filter)) => (Some(group), filter),
         None => (None, subscription.strip_prefix("$exclusive/").unwrap_or(subscription)),
@@ -66,7 +66,7 @@ fn taken_apart(subscription: &str) -> (Option<&str>, &str) {
 /// Whether `filter` matches the text of a subscription, as for EMQX's `match_topic`. A filter with a group matches
 /// shared subscriptions of this group only, and all others.
 fn is_within(subscription: &str, filter: &str) -> bool {
-    let ((own, text), (group, filter)) = (taken_apart(subscription), taken_apart(filter));
+    let ((own, text), (group, filter)) = (split_group(subscription), split_group(filter));
     (own.is_none() || group.is_none() || own == group) && topic::matches(filter, text)
 }
 
@@ -91,32 +91,33 @@ fn match_topic_selects_as_in_emqx() {
     }
 }
 
-pub(super) async fn list(node: &Node, call: &Call) -> Result<Answer, Refusal> {
-    let (asked, filter, group) = (Asked::of("subscriptions", call)?, call.one("topic")?, call.one("share_group")?);
+pub(super) async fn list(node: &Node, call: &Call) -> Result<Answer, ApiError> {
+    let (asked, filter, group) =
+        (PageRequest::parse("subscriptions", call)?, call.param("topic")?, call.param("share_group")?);
     let qos = call.parsed::<u32>("qos", "0, 1 or 2")?;
-    let (within, message) = (call.one("match_topic")?, call.one("message_topic")?);
+    let (within, message) = (call.param("match_topic")?, call.param("message_topic")?);
     if let Some(wrong) = within.filter(|within| !topic::valid_filter(within)) {
-        return Err(Refusal::parameter(format!("`match_topic` must be a topic filter, not `{}`", shown(wrong))));
+        return Err(ApiError::bad_param(format!("`match_topic` must be a topic filter, not `{}`", excerpt(wrong))));
     }
     if let Some(wrong) = message.filter(|message| !topic::valid_name(message)) {
-        let why = format!("`message_topic` must be a topic without wildcards, not `{}`", shown(wrong));
-        return Err(Refusal::parameter(why));
+        let why = format!("`message_topic` must be a topic without wildcards, not `{}`", excerpt(wrong));
+        return Err(ApiError::bad_param(why));
     }
     let is_all = [filter, group, within, message].iter().all(Option::is_none) && qos.is_none();
-    let wanted = Wanted {
-        whom: call.one("node")?.map_or(Whom::All, Whom::One),
-        only: call.one("clientid")?.map(str::to_owned),
+    let wanted = ListQuery {
+        target: call.param("node")?.map_or(Target::All, Target::One),
+        only: call.param("clientid")?.map(str::to_owned),
         select: None,
-        is_wanted: (!is_all).then(|| {
+        predicate: (!is_all).then(|| {
             let is_wanted = move |row: &Subscription, _: &str| {
-                let (of_group, pattern) = taken_apart(&row.topic);
+                let (of_group, pattern) = split_group(&row.topic);
                 filter.is_none_or(|filter| filter == row.topic || filter == pattern)
                     && group.is_none_or(|group| of_group == Some(group))
                     && qos.is_none_or(|qos| qos == row.qos)
                     && within.is_none_or(|within| is_within(&row.topic, within))
                     && message.is_none_or(|message| topic::matches(pattern, message))
             };
-            Box::new(is_wanted) as Decide<'_, Subscription>
+            Box::new(is_wanted) as Predicate<'_, Subscription>
         }),
     };
     node.list(&asked, Question::Subscriptions, wanted, |row_: &Subscription, of| {
@@ -126,18 +127,18 @@ pub(super) async fn list(node: &Node, call: &Call) -> Result<Answer, Refusal> {
 }
 
 /// Returns a bare array like EMQX, and 404 only if the client does not exist.
-pub(super) async fn of_client(node: &Node, call: &Call) -> Result<Answer, Refusal> {
-    let question = ListQuestion { only: Some(call.part().to_owned()), ..ListQuestion::default() };
+pub(super) async fn for_client(node: &Node, call: &Call) -> Result<Answer, ApiError> {
+    let question = ListQuestion { only: Some(call.path_arg().to_owned()), ..ListQuestion::default() };
     let (mut is_found, mut rows) = (false, Vec::new());
-    for (of, said) in node.ask(Question::Subscriptions(question), Whom::All).await? {
+    for (of, said) in node.ask(Question::Subscriptions(question), Target::All).await? {
         is_found |= matches!(&said, Said::Subscriptions(subscriptions) if subscriptions.found);
         rows.extend(Subscription::of(said).iter().filter_map(|it| serde_json::to_value(row(it, &of)).ok()));
     }
-    if is_found { Ok(answer::ok(&rows)) } else { Err(unknown(call.part())) }
+    if is_found { Ok(answer::ok(&rows)) } else { Err(unknown(call.path_arg())) }
 }
 
-pub(super) fn unknown(client_id: &str) -> Refusal {
-    Refusal::missing("CLIENTID_NOT_FOUND", format!("no node has a client `{}`", shown(client_id)))
+pub(super) fn unknown(client_id: &str) -> ApiError {
+    ApiError::not_found("CLIENTID_NOT_FOUND", format!("no node has a client `{}`", excerpt(client_id)))
 }
 
 #[derive(Serialize)]
@@ -146,28 +147,28 @@ struct Topic<'a> {
     node: &'a str,
 }
 
-pub(super) async fn topics(node: &Node, call: &Call) -> Result<Answer, Refusal> {
-    let wanted = Wanted {
-        whom: call.one("node")?.map_or(Whom::All, Whom::One),
-        only: call.one("topic")?.map(str::to_owned),
+pub(super) async fn topics(node: &Node, call: &Call) -> Result<Answer, ApiError> {
+    let wanted = ListQuery {
+        target: call.param("node")?.map_or(Target::All, Target::One),
+        only: call.param("topic")?.map(str::to_owned),
         select: None,
-        is_wanted: None,
+        predicate: None,
     };
     let show = |topic: &String, of: &str| serde_json::json!({ "topic": topic, "node": of });
-    node.list(&Asked::of("topics", call)?, Question::Topics, wanted, show).await
+    node.list(&PageRequest::parse("topics", call)?, Question::Topics, wanted, show).await
 }
 
 /// The nodes with subscribers to exactly this filter.
-pub(super) async fn topic(node: &Node, call: &Call) -> Result<Answer, Refusal> {
-    let question = ListQuestion { only: Some(call.part().to_owned()), ..ListQuestion::default() };
-    let answers = node.ask(Question::Topics(question), Whom::All).await?;
+pub(super) async fn topic(node: &Node, call: &Call) -> Result<Answer, ApiError> {
+    let question = ListQuestion { only: Some(call.path_arg().to_owned()), ..ListQuestion::default() };
+    let answers = node.ask(Question::Topics(question), Target::All).await?;
     let rows: Vec<(String, String)> = answers
         .into_iter()
         .flat_map(|(of, said)| String::of(said).into_iter().map(move |it| (it, of.clone())))
         .collect();
     if rows.is_empty() {
-        let why = format!("there are no subscriptions to `{}`", shown(call.part()));
-        return Err(Refusal::new(StatusCode::NOT_FOUND, "TOPIC_NOT_FOUND", why));
+        let why = format!("there are no subscriptions to `{}`", excerpt(call.path_arg()));
+        return Err(ApiError::new(StatusCode::NOT_FOUND, "TOPIC_NOT_FOUND", why));
     }
     Ok(answer::ok(&rows.iter().map(|(topic, node)| Topic { topic, node }).collect::<Vec<_>>()))
 }

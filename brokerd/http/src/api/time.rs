@@ -4,14 +4,14 @@ use serde::{Serialize, Serializer};
 use time::OffsetDateTime;
 use time::format_description::well_known::Rfc3339;
 
-use crate::answer::Refusal;
-use crate::call::{Call, shown};
+use crate::answer::ApiError;
+use crate::call::{Call, excerpt};
 
 /// Milliseconds since 1970, formatted like EMQX. Avoids `Z`, which Python before 3.11 cannot parse.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct At(pub(super) u64);
+pub(super) struct Timestamp(pub(super) u64);
 
-impl Serialize for At {
+impl Serialize for Timestamp {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         let text = proto::time::rfc3339(self.0);
         serializer.serialize_str(&format!("{}+00:00", text.trim_end_matches('Z')))
@@ -19,25 +19,25 @@ impl Serialize for At {
 }
 
 /// `None` for 0, which means unknown.
-pub(super) fn known(at: u64) -> Option<At> {
-    (at > 0).then_some(At(at))
+pub(super) fn nonzero(at: u64) -> Option<Timestamp> {
+    (at > 0).then_some(Timestamp(at))
 }
 
 #[test]
-fn a_time_has_its_zone_as_a_number() {
-    assert_eq!(serde_json::to_value(At(1_684_736_435_155)).ok(), Some("2023-05-22T06:20:35.155+00:00".into()));
+fn time_has_numeric_offset() {
+    assert_eq!(serde_json::to_value(Timestamp(1_684_736_435_155)).ok(), Some("2023-05-22T06:20:35.155+00:00".into()));
 }
 
 /// A parameter with a time in RFC 3339, or in milliseconds since 1970.
-pub(super) fn parameter(call: &Call, name: &str) -> Result<Option<u64>, Refusal> {
-    let Some(text) = call.one(name)? else { return Ok(None) };
+pub(super) fn parameter(call: &Call, name: &str) -> Result<Option<u64>, ApiError> {
+    let Some(text) = call.param(name)? else { return Ok(None) };
     // In a query, an unquoted `+` before the zone arrives as a space.
     let zone = text.len().checked_sub("+00:00".len()).filter(|at| text.get(*at..=*at) == Some(" "));
     let given = zone.map_or_else(|| text.to_owned(), |at| format!("{}+{}", &text[..at], &text[at + 1..]));
     let at = given.parse().ok().or_else(|| parse(&given));
     at.map(Some).ok_or_else(|| {
         let why = "must be a time as in 2027-03-01T00:00:00+00:00, or milliseconds since 1970, not";
-        Refusal::parameter(format!("`{name}` {why} `{}`", shown(text)))
+        ApiError::bad_param(format!("`{name}` {why} `{}`", excerpt(text)))
     })
 }
 
@@ -48,7 +48,7 @@ pub(super) fn parse(text: &str) -> Option<u64> {
 }
 
 #[test]
-fn a_time_is_read_as_it_is_written() {
+fn rfc3339_round_trips() {
     for at in [0, 951_782_400_000, 951_868_800_000, 1_684_736_435_155, 4_107_542_399_000] {
         assert_eq!(parse(&proto::time::rfc3339(at)), Some(at));
     }

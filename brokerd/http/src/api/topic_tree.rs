@@ -8,29 +8,29 @@ use proto::admin::node_question::Question;
 use proto::admin::{LastMessage, LevelQuestion, TopicSample, TopicSamples, WatchQuestion};
 use serde_json::{Value, json};
 
-use super::time::At;
-use crate::answer::{self, Answer, Refusal};
-use crate::call::{Call, shown};
-use crate::node::{Node, Whom, hear};
+use super::time::Timestamp;
+use crate::answer::{self, Answer, ApiError};
+use crate::call::{Call, excerpt};
+use crate::node::{Node, Target, poll_nodes};
 
 /// The timeout for each node. An unresponsive node must not let the watch expire on the others.
-const WAIT_LIMIT: u32 = 2000;
+const TIMEOUT_MS: u32 = 2000;
 
 fn message(LastMessage { topic, payload, size, qos, retain, at }: LastMessage) -> Value {
-    json!({ "topic": topic, "payload": STANDARD.encode(payload), "size": size, "qos": qos, "retain": retain, "publish_at": At(at) })
+    json!({ "topic": topic, "payload": STANDARD.encode(payload), "size": size, "qos": qos, "retain": retain, "publish_at": Timestamp(at) })
 }
 
-pub(super) async fn samples(node: &Node, call: &Call) -> Result<Answer, Refusal> {
-    let missing = || Refusal::parameter("`watch` is missing: choose a random number, and repeat it in each request");
+pub(super) async fn samples(node: &Node, call: &Call) -> Result<Answer, ApiError> {
+    let missing = || ApiError::bad_param("`watch` is missing: choose a random number, and repeat it in each request");
     let watch = call.parsed("watch", "a number")?.ok_or_else(missing)?;
-    let filter = call.one("topic")?.unwrap_or("#").to_owned();
+    let filter = call.param("topic")?.unwrap_or("#").to_owned();
     if !mqtt::topic::valid_filter(&filter) {
-        return Err(Refusal::parameter(format!("`topic` must be a topic filter, not `{}`", shown(&filter))));
+        return Err(ApiError::bad_param(format!("`topic` must be a topic filter, not `{}`", excerpt(&filter))));
     }
     let question = WatchQuestion { watch, filter, is_end: call.flag("end")?.unwrap_or(false) };
-    let (said, silent) = hear(node, Question::WatchTopics(question), WAIT_LIMIT).await;
+    let (said, silent) = poll_nodes(node, Question::WatchTopics(question), TIMEOUT_MS).await;
     if let (true, Some((_, why))) = (said.is_empty(), silent.first()) {
-        return Err(Refusal::new(StatusCode::SERVICE_UNAVAILABLE, "BUSY", why));
+        return Err(ApiError::new(StatusCode::SERVICE_UNAVAILABLE, "BUSY", why));
     }
     let of_node = |(_, said)| if let Said::TopicSamples(samples) = said { Some(samples) } else { None };
     let TopicSamples { rows, omitted, is_estimate } = said.into_iter().filter_map(of_node).sum();
@@ -48,11 +48,11 @@ pub(super) async fn samples(node: &Node, call: &Call) -> Result<Answer, Refusal>
 }
 
 /// Asks only this node, because all nodes of a cluster have the same retained messages.
-pub(super) async fn retained(node: &Node, call: &Call) -> Result<Answer, Refusal> {
-    let text = |name| call.one(name).map(|text| text.unwrap_or_default().to_owned());
+pub(super) async fn retained(node: &Node, call: &Call) -> Result<Answer, ApiError> {
+    let text = |name| call.param(name).map(|text| text.unwrap_or_default().to_owned());
     let question = Question::RetainedLevel(LevelQuestion { prefix: text("prefix")?, from: text("from")? });
-    let Some((_, Said::RetainedLevel(level))) = node.ask(question, Whom::One(node.asker.name())).await?.pop() else {
-        return Err(Refusal::bad("unsupported answer of another version"));
+    let Some((_, Said::RetainedLevel(level))) = node.ask(question, Target::One(node.asker.name())).await?.pop() else {
+        return Err(ApiError::bad("unsupported answer of another version"));
     };
     let (data, next) = (Vec::from_iter(level.messages.into_iter().map(message)), Some(level.next));
     Ok(answer::ok(&json!({ "data": data, "branches": level.branches, "next": next.filter(|next| !next.is_empty()) })))

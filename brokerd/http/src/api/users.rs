@@ -14,22 +14,22 @@ use serde::{Deserialize, Serialize};
 use tokio::sync::Semaphore;
 
 use super::authenticator::check;
-use crate::answer::{self, Answer, Refusal};
-use crate::call::{Call, shown};
-use crate::list::Gathering;
-use crate::listings::Asked;
-use crate::node::{Node, Whom};
+use crate::answer::{self, Answer, ApiError};
+use crate::call::{Call, excerpt};
+use crate::list::JsonRows;
+use crate::listings::PageRequest;
+use crate::node::{Node, Target};
 
 pub(super) const FILTERS: &[&str] = &["page", "limit", "_page", "_limit", "like_user_id", "is_superuser"];
 /// Limit for an MQTT password, in bytes.
-const MAX_LENGTH: usize = 65_535;
+const MAX_PASSWORD_LEN: usize = 65_535;
 /// One at a time: a hash takes 19 MiB and about 25 ms.
 static HASHING: Semaphore = Semaphore::const_new(1);
 
 /// Unknown fields are refused, because they might restrict a user.
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
-struct Given {
+struct UserRequest {
     /// Taken from the path, if it has the name.
     user_id: Option<String>,
     /// If missing, a secret is generated.
@@ -61,158 +61,158 @@ fn user(row: &Identity) -> User<'_> {
     User { user_id, is_superuser: false, enable, groups, unrestricted, password: "" }
 }
 
-pub(super) async fn list(node: &Node, call: &Call) -> Result<Answer, Refusal> {
+pub(super) async fn list(node: &Node, call: &Call) -> Result<Answer, ApiError> {
     check(node, call)?;
-    let like = call.one("like_user_id")?.unwrap_or_default();
+    let like = call.param("like_user_id")?.unwrap_or_default();
     let is_wanted = call.flag("is_superuser")? != Some(true);
-    let (asked, mut gathering, mut after) = (Asked::of("users", call)?, Gathering::default(), String::new());
-    if let Some(page) = node.listings.again(&asked) {
+    let (asked, mut gathering, mut after) = (PageRequest::parse("users", call)?, JsonRows::default(), String::new());
+    if let Some(page) = node.listings.cached_page(&asked) {
         return Ok(page);
     }
     loop {
-        let (rows, next) = look(node, IdentityQuestion { after, ..IdentityQuestion::default() }).await?;
+        let (rows, next) = query_users(node, IdentityQuestion { after, ..IdentityQuestion::default() }).await?;
         for row in rows.iter().filter(|row| is_wanted && row.name.contains(like)) {
             gathering.push(user(row))?;
         }
         if next.is_empty() {
-            return Ok(node.listings.first(&asked, gathering));
+            return Ok(node.listings.new_page(&asked, gathering));
         }
         after = next;
     }
 }
 
-pub(super) async fn one(node: &Node, call: &Call) -> Result<Answer, Refusal> {
+pub(super) async fn get(node: &Node, call: &Call) -> Result<Answer, ApiError> {
     check(node, call)?;
     let found = find(node, name(call)).await?;
     Ok(answer::ok(&user(&found)))
 }
 
-pub(super) async fn add(node: &Node, call: &Call) -> Result<Answer, Refusal> {
+pub(super) async fn add(node: &Node, call: &Call) -> Result<Answer, ApiError> {
     check(node, call)?;
-    let Given { user_id, password, is_superuser, enable, groups } = call.json()?;
-    let user_id = user_id.ok_or_else(|| Refusal::bad("the body has no `user_id`"))?;
-    check_user_name(&user_id).map_err(|why| Refusal::bad(format!("`user_id`: {why}")))?;
+    let UserRequest { user_id, password, is_superuser, enable, groups } = call.json()?;
+    let user_id = user_id.ok_or_else(|| ApiError::bad("the body has no `user_id`"))?;
+    check_user_name(&user_id).map_err(|why| ApiError::bad(format!("`user_id`: {why}")))?;
     if enable == Some(false) {
-        return Err(Refusal::bad(
+        return Err(ApiError::bad(
             "nothing was done: new users are enabled: create it, then set `enable` to false with PUT",
         ));
     }
-    let hash = hashed(password, is_superuser).await?;
+    let hash = hash_password(password, is_superuser).await?;
     let about = groups.map(|groups| IdentityAbout { groups, ..IdentityAbout::default() });
-    let changed = order(node, What::Add, &user_id, |order| (order.hash, order.about) = (hash, about)).await?;
+    let changed = execute(node, What::Add, &user_id, |order| (order.hash, order.about) = (hash, about)).await?;
     if changed.why.is_empty() {
         let made = find(node, &user_id).await?;
         return Ok(answer::json(StatusCode::CREATED, &User { password: &changed.secret, ..user(&made) }));
     }
     if find(node, &user_id).await.is_ok() {
-        return Err(Refusal::new(StatusCode::CONFLICT, "ALREADY_EXISTS", changed.why));
+        return Err(ApiError::new(StatusCode::CONFLICT, "ALREADY_EXISTS", changed.why));
     }
-    Err(Refusal::bad(changed.why))
+    Err(ApiError::bad(changed.why))
 }
 
 /// Changes the given fields: whether the user may connect, its groups, its password.
-pub(super) async fn change(node: &Node, call: &Call) -> Result<Answer, Refusal> {
+pub(super) async fn update(node: &Node, call: &Call) -> Result<Answer, ApiError> {
     check(node, call)?;
-    let Given { password, is_superuser, enable, groups, .. } = call.json()?;
+    let UserRequest { password, is_superuser, enable, groups, .. } = call.json()?;
     let former = find(node, name(call)).await?;
     if password.is_none() && enable.is_none() && groups.is_none() {
-        return Err(Refusal::bad("nothing was done: the body needs `password`, `enable` or `groups`"));
+        return Err(ApiError::bad("nothing was done: the body needs `password`, `enable` or `groups`"));
     }
     if let Some(groups) = groups {
         let about = IdentityAbout { groups, ..former.about.clone().unwrap_or_default() };
         let edit = |order: &mut IdentityOrder| (order.about, order.seen) = (Some(about), former.edited.clone());
-        done(order(node, What::Edit, &former.name, edit).await?)?;
+        check_result(execute(node, What::Edit, &former.name, edit).await?)?;
     }
     if let Some(enable) = enable.filter(|enable| *enable == former.is_disabled) {
         let what = if enable { What::Enable } else { What::Disable };
-        done(order(node, what, &former.name, |_| {}).await?)?;
+        check_result(execute(node, what, &former.name, |_| {}).await?)?;
     }
     if password.is_some() {
-        give_password(node, &former, hashed(password, is_superuser).await?).await?;
+        set_password(node, &former, hash_password(password, is_superuser).await?).await?;
     }
     Ok(answer::ok(&user(&find(node, &former.name).await?)))
 }
 
-pub(super) fn done(changed: IdentityChanged) -> Result<(), Refusal> {
-    if changed.why.is_empty() { Ok(()) } else { Err(Refusal::bad(changed.why)) }
+pub(super) fn check_result(changed: IdentityChanged) -> Result<(), ApiError> {
+    if changed.why.is_empty() { Ok(()) } else { Err(ApiError::bad(changed.why)) }
 }
 
 /// Adds the new password before it revokes the old ones, so that the user is never locked out.
-async fn give_password(node: &Node, to: &Identity, hash: String) -> Result<(), Refusal> {
+async fn set_password(node: &Node, to: &Identity, hash: String) -> Result<(), ApiError> {
     let end_old = |order: &mut IdentityOrder| (order.hash, order.old_until) = (hash, wall_millis());
-    done(order(node, What::Rotate, &to.name, end_old).await?)?;
+    check_result(execute(node, What::Rotate, &to.name, end_old).await?)?;
     for old in to.credentials.iter().filter(|old| old.state != "revoked") {
-        order(node, What::Revoke, &to.name, |order| order.credential.clone_from(&old.id)).await?;
+        execute(node, What::Revoke, &to.name, |order| order.credential.clone_from(&old.id)).await?;
     }
     Ok(())
 }
 
-pub(super) async fn remove(node: &Node, call: &Call) -> Result<Answer, Refusal> {
+pub(super) async fn remove(node: &Node, call: &Call) -> Result<Answer, ApiError> {
     check(node, call)?;
     check_user_name(name(call)).map_err(|_| unknown(name(call)))?;
-    let changed = order(node, What::Delete, name(call), |_| {}).await?;
-    if changed.why.is_empty() { Ok(answer::done()) } else { Err(unknown(name(call))) }
+    let changed = execute(node, What::Delete, name(call), |_| {}).await?;
+    if changed.why.is_empty() { Ok(answer::no_content()) } else { Err(unknown(name(call))) }
 }
 
 pub(super) fn name(call: &Call) -> &str {
     call.parts.get(1).map_or("", String::as_str)
 }
 
-fn unknown(name: &str) -> Refusal {
-    Refusal::missing("NOT_FOUND", format!("there is no user `{}`", shown(name)))
+fn unknown(name: &str) -> ApiError {
+    ApiError::not_found("NOT_FOUND", format!("there is no user `{}`", excerpt(name)))
 }
 
-pub(super) async fn find(node: &Node, name: &str) -> Result<Identity, Refusal> {
+pub(super) async fn find(node: &Node, name: &str) -> Result<Identity, ApiError> {
     let question = IdentityQuestion { name: name.to_owned(), ..IdentityQuestion::default() };
-    let found = look(node, question).await?.0.pop();
+    let found = query_users(node, question).await?.0.pop();
     found.filter(|found| !name.is_empty() && found.name == name).ok_or_else(|| unknown(name))
 }
 
-pub(super) async fn look(node: &Node, question: IdentityQuestion) -> Result<(Vec<Identity>, String), Refusal> {
-    let said = node.ask(Question::Identities(question), Whom::One(node.asker.name())).await?.pop();
+pub(super) async fn query_users(node: &Node, question: IdentityQuestion) -> Result<(Vec<Identity>, String), ApiError> {
+    let said = node.ask(Question::Identities(question), Target::One(node.asker.name())).await?.pop();
     match said {
         Some((_, Said::Identities(found))) => Ok((found.rows, found.next)),
-        _ => Err(Refusal::bad("unsupported answer of another version")),
+        _ => Err(ApiError::bad("unsupported answer of another version")),
     }
 }
 
 /// Sends the command to this node only. It informs the others, and offline nodes once they return.
-pub(super) async fn order(
+pub(super) async fn execute(
     node: &Node,
     what: What,
     name: &str,
     fill: impl FnOnce(&mut IdentityOrder),
-) -> Result<IdentityChanged, Refusal> {
+) -> Result<IdentityChanged, ApiError> {
     let mut order = IdentityOrder { what: what.into(), names: vec![name.to_owned()], ..IdentityOrder::default() };
     fill(&mut order);
     for group in order.about.iter().flat_map(|about| &about.groups).filter(|group| !group.is_empty()) {
         let question = IdentityQuestion { kind: "group".into(), name: group.clone(), ..IdentityQuestion::default() };
-        if look(node, question).await?.0.is_empty() {
-            return Err(Refusal::missing("NOT_FOUND", format!("there is no group `{}`", shown(group))));
+        if query_users(node, question).await?.0.is_empty() {
+            return Err(ApiError::not_found("NOT_FOUND", format!("there is no group `{}`", excerpt(group))));
         }
     }
-    let said = node.order(Question::Identity(order), Whom::One(node.asker.name()))?.all().await?.pop();
+    let said = node.command(Question::Identity(order), Target::One(node.asker.name()))?.all().await?.pop();
     match said {
         Some((_, Said::IdentitiesChanged(mut changed))) if !changed.rows.is_empty() => Ok(changed.rows.remove(0)),
-        _ => Err(Refusal::bad("unsupported answer of another version")),
+        _ => Err(ApiError::bad("unsupported answer of another version")),
     }
 }
 
 /// Returns an empty string if there is no password.
-pub(super) async fn hashed(password: Option<String>, is_superuser: bool) -> Result<String, Refusal> {
+pub(super) async fn hash_password(password: Option<String>, is_superuser: bool) -> Result<String, ApiError> {
     if is_superuser {
-        return Err(Refusal::bad(
+        return Err(ApiError::bad(
             "nothing was done: superusers are not supported: use a group with the rule `allow all all #`",
         ));
     }
     let Some(password) = password else { return Ok(String::new()) };
-    if password.is_empty() || password.len() > MAX_LENGTH {
-        return Err(Refusal::bad(format!("a password must have 1 to {MAX_LENGTH} bytes")));
+    if password.is_empty() || password.len() > MAX_PASSWORD_LEN {
+        return Err(ApiError::bad(format!("a password must have 1 to {MAX_PASSWORD_LEN} bytes")));
     }
     let _turn = HASHING.acquire().await;
     let hash = brokerd_base::blocking(move || {
         let hash: Result<PasswordHash, _> = argon2::Argon2::default().hash_password(password.as_bytes());
         hash.map(|hash| hash.to_string())
     });
-    hash.await.ok().and_then(Result::ok).ok_or_else(|| Refusal::bad("cannot hash the password"))
+    hash.await.ok().and_then(Result::ok).ok_or_else(|| ApiError::bad("cannot hash the password"))
 }

@@ -1,7 +1,7 @@
 //! The recent metrics of this node: rows of ten seconds for a day, and averages of each minute for a week. Each node
 //! stores its own history and that of a few others. Requests never wait for the disk.
 
-mod others;
+mod peers;
 mod ring;
 mod series;
 
@@ -10,17 +10,17 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use brokerd_base::time::wall_millis;
-use others::Others;
 use parking_lot::Mutex;
+use peers::Peers;
 use proto::admin::node_answer::Answer as Said;
 use proto::admin::node_question::Question;
 use proto::admin::{History as Told, HistoryQuestion, Nothing, Series};
 use ring::{Ring, Write};
-use series::{Figures, mean, names};
+use series::{Snapshot, mean, names};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
-use super::node::{Node, Whom};
+use super::node::{Node, Target};
 
 /// The distance between rows, in milliseconds. Rows are at full tens of seconds of the wall clock, so that those of
 /// several nodes can be added.
@@ -29,70 +29,70 @@ const MINUTE: u64 = 60_000;
 /// How often the unfinished row is written and copied, so that a node that dies keeps its last seconds.
 const UPDATE_INTERVAL: u64 = 2_000;
 /// 25 hours, and 8 days.
-const ROWS: (usize, usize) = (9_000, 11_520);
-const LIMIT: u64 = 1_000;
+const RING_SIZES: (usize, usize) = (9_000, 11_520);
+const MAX_POINTS: u64 = 1_000;
 
 struct Rings {
-    tens: Ring,
+    ten_seconds: Ring,
     minutes: Ring,
 }
 
-struct Past(Mutex<Rings>);
+struct NodeHistory(Mutex<Rings>);
 
 #[derive(Default)]
 pub(super) struct History {
-    own: Past,
-    others: Others,
+    own: NodeHistory,
+    peers: Peers,
 }
 
 impl History {
     /// The metrics of a period, with one average for each step. If the request names another node, returns that node's
     /// history.
-    pub(super) fn tell(&self, question: &HistoryQuestion) -> Told {
+    pub(super) fn query(&self, question: &HistoryQuestion) -> Told {
         let mut told = match &*question.of {
-            "" => self.own.tell(question),
-            of => self.others.with(of, |past| past.tell(question)).unwrap_or_default(),
+            "" => self.own.query(question),
+            of => self.peers.with(of, |past| past.query(question)).unwrap_or_default(),
         };
         told.of.clone_from(&question.of);
-        told.others = self.others.names();
+        told.others = self.peers.names();
         told
     }
 }
 
-impl Default for Past {
+impl Default for NodeHistory {
     fn default() -> Self {
-        Self(Mutex::new(Rings { tens: Ring::new(STEP, ROWS.0), minutes: Ring::new(MINUTE, ROWS.1) }))
+        Self(Mutex::new(Rings { ten_seconds: Ring::new(STEP, RING_SIZES.0), minutes: Ring::new(MINUTE, RING_SIZES.1) }))
     }
 }
 
-impl Past {
+impl NodeHistory {
     /// Also stores the history on disk. If that fails, it stays in memory.
-    fn keep_in(&self, directory: &Path) -> std::io::Result<()> {
+    fn persist_in(&self, directory: &Path) -> std::io::Result<()> {
         std::fs::create_dir_all(directory)?;
         let mut rings = self.0.lock();
-        rings.tens.keep_in(&directory.join("10s"))?;
-        rings.minutes.keep_in(&directory.join("1m"))
+        rings.ten_seconds.persist_in(&directory.join("10s"))?;
+        rings.minutes.persist_in(&directory.join("1m"))
     }
 
     /// Adds or replaces the row of the ten seconds before `at`, and the average of its minute.
-    fn note(&self, at: u64, values: series::Values) -> Vec<Write> {
+    fn record(&self, at: u64, values: series::Values) -> Vec<Write> {
         let mut rings = self.0.lock();
         let of_row = at.saturating_sub(STEP);
-        let mut writes: Vec<Write> = rings.tens.note(of_row, values).into_iter().collect();
+        let mut writes: Vec<Write> = rings.ten_seconds.record(of_row, values).into_iter().collect();
         let minute = of_row / MINUTE * MINUTE;
-        let mean = mean(rings.tens.between(minute, at));
-        writes.extend(rings.minutes.note(minute, mean));
+        let mean = mean(rings.ten_seconds.between(minute, at));
+        writes.extend(rings.minutes.record(minute, mean));
         writes
     }
 
     /// Adds rows from another node. Unknown values do not replace known ones.
-    fn learn(&self, told: &Told, from: u64) -> Vec<Write> {
+    fn merge(&self, told: &Told, from: u64) -> Vec<Write> {
         let mut writes = Vec::new();
         let length = told.rows.iter().map(|row| row.values.len()).max().unwrap_or(0);
         for place in 0..length {
             let values = series::row(&told.rows, place);
             if values.iter().any(|value| !value.is_nan()) {
-                writes.extend(self.note(from + (place as u64 + 1) * STEP, values));
+                writes.extend(self.record(from + (place as u64 + 1) * STEP, values));
             }
         }
         writes
@@ -100,15 +100,15 @@ impl Past {
 
     /// The start of the last row, or 0 without any.
     fn last(&self) -> u64 {
-        self.0.lock().tens.last()
+        self.0.lock().ten_seconds.last()
     }
 
-    fn tell(&self, question: &HistoryQuestion) -> Told {
+    fn query(&self, question: &HistoryQuestion) -> Told {
         let HistoryQuestion { from, until, step_ms, .. } = *question;
-        let step = step_ms.max(STEP).max(until.saturating_sub(from) / LIMIT);
+        let step = step_ms.max(STEP).max(until.saturating_sub(from) / MAX_POINTS);
         let rings = self.0.lock();
-        let is_recent = wall_millis().saturating_sub(from) <= STEP * ROWS.0 as u64;
-        let ring = if is_recent && step < MINUTE { &rings.tens } else { &rings.minutes };
+        let is_recent = wall_millis().saturating_sub(from) <= STEP * RING_SIZES.0 as u64;
+        let ring = if is_recent && step < MINUTE { &rings.ten_seconds } else { &rings.minutes };
         let mut rows: Vec<Series> = names().map(|name| Series { name: name.to_owned(), values: Vec::new() }).collect();
         let mut at = from;
         while at < until {
@@ -121,29 +121,29 @@ impl Past {
 }
 
 /// Records this node's metrics until the API stops.
-pub(super) async fn remember(node: Arc<Node>, directory: std::path::PathBuf, stop: CancellationToken) {
+pub(super) async fn run_recorder(node: Arc<Node>, directory: std::path::PathBuf, stop: CancellationToken) {
     let (opening, name) = (node.clone(), node.asker.name().to_owned());
     let opened = brokerd_base::blocking(move || {
-        others::hand_over(&directory, &name)?;
-        opening.history.others.keep_in(&directory)?;
-        opening.history.own.keep_in(&directory)
+        peers::handle_rename(&directory, &name)?;
+        opening.history.peers.persist_in(&directory)?;
+        opening.history.own.persist_in(&directory)
     });
     let opened = opened.await;
     if let Ok(Err(error)) = opened {
         tracing::warn!(%error, "cannot store the history of the dashboard on disk: keeping it in memory");
     }
     if node.history.own.last() == 0 {
-        others::recall(&node).await; // this node may have lost its directory
+        peers::restore_own(&node).await; // this node may have lost its directory
     }
     tokio::select! {
         () = record(&node, &stop) => {}
-        () = follow_others(&node) => {}
+        () = follow_peers(&node) => {}
     }
 }
 
 async fn record(node: &Node, stop: &CancellationToken) {
     let begun = Instant::now();
-    let mut before: Option<Figures> = None;
+    let mut before: Option<Snapshot> = None;
     loop {
         let next = Duration::from_millis(UPDATE_INTERVAL - wall_millis() % UPDATE_INTERVAL);
         if tokio::time::timeout(next, stop.cancelled()).await.is_ok() {
@@ -151,10 +151,10 @@ async fn record(node: &Node, stop: &CancellationToken) {
         }
         // Round, because a timer may fire slightly early.
         let at = (wall_millis() + UPDATE_INTERVAL / 2) / UPDATE_INTERVAL * UPDATE_INTERVAL;
-        let Some(values) = figures(node).await else { continue };
-        let now = Figures { at: u64::try_from(begun.elapsed().as_millis()).unwrap_or(u64::MAX), values };
+        let Some(values) = read_metrics(node).await else { continue };
+        let now = Snapshot { at: u64::try_from(begun.elapsed().as_millis()).unwrap_or(u64::MAX), values };
         let end = at.next_multiple_of(STEP);
-        let writes = before.as_ref().map(|before| node.history.own.note(end, now.since(before)));
+        let writes = before.as_ref().map(|before| node.history.own.record(end, now.since(before)));
         if before.is_none() || at == end {
             before = Some(now);
         }
@@ -163,11 +163,11 @@ async fn record(node: &Node, stop: &CancellationToken) {
 }
 
 /// Copies the rows of other nodes, between their updates. An unresponsive node thus never delays this node's own rows.
-async fn follow_others(node: &Arc<Node>) {
+async fn follow_peers(node: &Arc<Node>) {
     loop {
         let since_update = (wall_millis() + UPDATE_INTERVAL * 3 / 4) % UPDATE_INTERVAL;
         tokio::time::sleep(Duration::from_millis(UPDATE_INTERVAL - since_update)).await;
-        others::follow(node).await;
+        peers::follow(node).await;
     }
 }
 
@@ -178,8 +178,8 @@ async fn write(writes: Vec<Write>) {
     }
 }
 
-async fn figures(node: &Node) -> Option<std::collections::HashMap<String, u64>> {
-    let own = Whom::One(node.asker.name());
+async fn read_metrics(node: &Node) -> Option<std::collections::HashMap<String, u64>> {
+    let own = Target::One(node.asker.name());
     let mut all = std::collections::HashMap::new();
     for question in [Question::Stats(Nothing {}), Question::Metrics(Nothing {})] {
         for (_, said) in node.ask(question, own).await.ok()? {
@@ -193,21 +193,21 @@ async fn figures(node: &Node) -> Option<std::collections::HashMap<String, u64>> 
 #[cfg(test)]
 mod tests {
     #![allow(clippy::unwrap_used, clippy::expect_used)]
-    use super::series::PLACES;
+    use super::series::COLUMNS;
     use super::*;
 
-    fn clients(past: &Past, from: u64, until: u64, step_ms: u64) -> Vec<f32> {
-        let told = past.tell(&HistoryQuestion { from, until, step_ms, ..HistoryQuestion::default() });
+    fn clients(past: &NodeHistory, from: u64, until: u64, step_ms: u64) -> Vec<f32> {
+        let told = past.query(&HistoryQuestion { from, until, step_ms, ..HistoryQuestion::default() });
         told.rows.into_iter().find(|row| row.name == "live_connections.count").unwrap().values
     }
 
     #[test]
-    fn a_gap_stays_a_gap_and_a_long_look_has_the_means_of_minutes() {
-        let history = Past::default();
+    fn gaps_stay_and_minutes_are_averaged() {
+        let history = NodeHistory::default();
         let now = wall_millis() / MINUTE * MINUTE;
         for at in (now - 2 * MINUTE..now).step_by(STEP as usize) {
             let value = if at < now - MINUTE { 6.0 } else { 2.0 };
-            history.note(at + STEP, [value; PLACES]);
+            history.record(at + STEP, [value; COLUMNS]);
         }
         let recent = clients(&history, now - 3 * MINUTE, now, STEP);
         assert_eq!(recent.len(), 18);
@@ -219,21 +219,21 @@ mod tests {
     }
 
     #[test]
-    fn whoever_asks_for_too_much_gets_longer_steps() {
+    fn long_range_gets_longer_steps() {
         let question = HistoryQuestion { until: 1_000 * MINUTE * 60, step_ms: 1, ..HistoryQuestion::default() };
-        let told = History::default().tell(&question);
-        assert!(told.rows[0].values.len() <= LIMIT as usize && told.step_ms == MINUTE * 60);
+        let told = History::default().query(&question);
+        assert!(told.rows[0].values.len() <= MAX_POINTS as usize && told.step_ms == MINUTE * 60);
     }
 
     #[test]
-    fn what_another_told_is_known_by_tens_and_by_minutes() {
-        let (told_by, past, now) = (Past::default(), Past::default(), wall_millis() / MINUTE * MINUTE);
+    fn merged_rows_fill_both_rings() {
+        let (told_by, past, now) = (NodeHistory::default(), NodeHistory::default(), wall_millis() / MINUTE * MINUTE);
         for at in (now - 2 * MINUTE..now).step_by(STEP as usize).filter(|at| *at != now - 3 * STEP) {
-            told_by.note(at + STEP, [4.0; PLACES]);
+            told_by.record(at + STEP, [4.0; COLUMNS]);
         }
         let from = now - 3 * MINUTE;
         let question = HistoryQuestion { from, until: now, step_ms: STEP, ..HistoryQuestion::default() };
-        past.learn(&told_by.tell(&question), from);
+        past.merge(&told_by.query(&question), from);
         assert_eq!(past.last(), now - STEP);
         let recent = clients(&past, now - MINUTE, now, STEP);
         assert!(recent[3].is_nan() && recent.iter().filter(|value| **value == 4.0).count() == 5, "{recent:?}");

@@ -7,11 +7,11 @@ use std::os::unix::fs::FileExt;
 use std::path::Path;
 use std::sync::Arc;
 
-use super::series::{NOTHING, PLACES, Values};
+use super::series::{COLUMNS, MISSING, Values};
 
 /// The start of the file. A file with another format is replaced.
-const MARK: &[u8; 32] = b"brokerd history, format 1\n\0\0\0\0\0\0";
-const ROW: usize = 8 + 4 * PLACES;
+const MAGIC: &[u8; 32] = b"brokerd history, format 1\n\0\0\0\0\0\0";
+const ROW_SIZE: usize = 8 + 4 * COLUMNS;
 
 #[derive(Clone, Copy)]
 struct Row {
@@ -20,7 +20,7 @@ struct Row {
     values: Values,
 }
 
-const EMPTY: Row = Row { tick: 0, values: [NOTHING; PLACES] };
+const EMPTY: Row = Row { tick: 0, values: [MISSING; COLUMNS] };
 
 pub(super) struct Ring {
     /// The duration of a row, in milliseconds.
@@ -49,33 +49,33 @@ impl Ring {
         Self { step, rows: vec![EMPTY; rows], last: 0, file: None }
     }
 
-    pub(super) fn keep_in(&mut self, path: &Path) -> io::Result<()> {
+    pub(super) fn persist_in(&mut self, path: &Path) -> io::Result<()> {
         let file = File::options().read(true).write(true).create(true).truncate(false).open(path)?;
-        let length = MARK.len() + self.rows.len() * ROW;
+        let length = MAGIC.len() + self.rows.len() * ROW_SIZE;
         let mut bytes = Vec::new();
         io::Read::read_to_end(&mut io::Read::take(&file, length as u64 + 1), &mut bytes)?;
-        if bytes.len() == length && bytes.starts_with(MARK) {
-            for (row, bytes) in self.rows.iter_mut().zip(bytes[MARK.len()..].chunks_exact(ROW)) {
+        if bytes.len() == length && bytes.starts_with(MAGIC) {
+            for (row, bytes) in self.rows.iter_mut().zip(bytes[MAGIC.len()..].chunks_exact(ROW_SIZE)) {
                 *row = decode(bytes);
                 self.last = self.last.max(row.tick);
             }
         } else {
             file.set_len(0)?;
             file.set_len(length as u64)?;
-            file.write_all_at(MARK, 0)?;
+            file.write_all_at(MAGIC, 0)?;
         }
         self.file = Some(Arc::new(file));
         Ok(())
     }
 
     /// Adds a row. `at` is in milliseconds since 1970.
-    pub(super) fn note(&mut self, at: u64, values: Values) -> Option<Write> {
+    pub(super) fn record(&mut self, at: u64, values: Values) -> Option<Write> {
         let tick = at / self.step;
         let place = (tick % self.rows.len() as u64) as usize;
         let row = Row { tick, values };
         (self.rows[place], self.last) = (row, self.last.max(tick));
         let file = self.file.clone()?;
-        Some(Write { file, at: (MARK.len() + place * ROW) as u64, bytes: encode(&row) })
+        Some(Write { file, at: (MAGIC.len() + place * ROW_SIZE) as u64, bytes: encode(&row) })
     }
 
     /// The start of the last row in milliseconds since 1970, or 0 without any.
@@ -106,7 +106,7 @@ fn decode(bytes: &[u8]) -> Row {
     let tick = tick.try_into().map_or(0, u64::from_le_bytes);
     let mut row = Row { tick, ..EMPTY };
     for (value, bytes) in row.values.iter_mut().zip(values.chunks_exact(4)) {
-        *value = bytes.try_into().map_or(NOTHING, f32::from_le_bytes);
+        *value = bytes.try_into().map_or(MISSING, f32::from_le_bytes);
     }
     row
 }
@@ -121,34 +121,34 @@ mod tests {
     }
 
     #[test]
-    fn an_earlier_round_is_not_taken_for_this_one() {
+    fn stale_rows_are_ignored() {
         let mut ring = Ring::new(10, 4);
         for at in [100, 110, 120, 130, 140] {
-            ring.note(at, [at as f32; PLACES]);
+            ring.record(at, [at as f32; COLUMNS]);
         }
         assert_eq!(values(&ring, 100, 150), [110.0, 120.0, 130.0, 140.0]);
         assert_eq!(values(&ring, 120, 130), [120.0]);
         assert_eq!(values(&ring, 0, 100), [0.0; 0]);
-        ring.note(170, [170.0; PLACES]); // nothing was added for a while
+        ring.record(170, [170.0; COLUMNS]); // nothing was added for a while
         assert_eq!(values(&ring, 100, 200), [170.0], "140 is out of sight, 150 and 160 were never noted");
         assert_eq!(values(&ring, 0, u64::MAX / 2), [0.0; 0]);
     }
 
     #[test]
-    fn what_was_written_is_there_after_a_restart_and_junk_is_not() {
+    fn rows_survive_restart_unless_corrupt() {
         let directory = tempfile::tempdir().unwrap();
         let path = directory.path().join("ten");
         let open = || {
             let mut ring = Ring::new(10, 4);
-            ring.keep_in(&path).unwrap();
+            ring.persist_in(&path).unwrap();
             ring
         };
-        open().note(100, [1.0; PLACES]).unwrap().run().unwrap();
+        open().record(100, [1.0; COLUMNS]).unwrap().run().unwrap();
         assert_eq!(values(&open(), 90, 120), [1.0]);
         assert_eq!(std::fs::metadata(&path).unwrap().len(), 32 + 4 * 136);
         std::fs::write(&path, "junk").unwrap();
         assert_eq!(values(&open(), 90, 120), [0.0; 0]);
-        open().note(100, [2.0; PLACES]).unwrap().run().unwrap();
+        open().record(100, [2.0; COLUMNS]).unwrap().run().unwrap();
         assert_eq!(values(&open(), 90, 120), [2.0]);
     }
 }

@@ -1,8 +1,8 @@
 //! The live view of the dashboard. One request to the cluster every two seconds serves all viewers, and there is none
 //! without viewers. Slow readers miss updates.
 
-mod look;
 mod rates;
+mod snapshot;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -11,45 +11,45 @@ use bytes::Bytes;
 use http_body_util::{BodyExt, StreamBody};
 use hyper::StatusCode;
 use hyper::body::Frame;
-use look::Watch;
 use parking_lot::Mutex;
+use snapshot::Sampler;
 use tokio::sync::{mpsc, watch};
 use tokio_stream::StreamExt;
 use tokio_stream::wrappers::ReceiverStream;
 
-use super::answer::{self, Answer, Refusal};
+use super::answer::{self, Answer, ApiError};
 use super::call::Call;
 use super::node::Node;
 
-const EVERY: Duration = Duration::from_secs(2);
+const POLL_INTERVAL: Duration = Duration::from_secs(2);
 /// The maximum duration of a stream. The browser then reconnects, and gets a renewed token if it is still logged in.
-const LIFE: Duration = Duration::from_secs(15 * 60);
+const MAX_LIFETIME: Duration = Duration::from_secs(15 * 60);
 /// Limit for open pages, because other requests need connections too.
-const VIEWERS: usize = 32;
+const MAX_VIEWERS: usize = 32;
 
 pub(super) struct Live {
-    looks: watch::Sender<Bytes>,
+    snapshots: watch::Sender<Bytes>,
     is_running: Mutex<bool>,
 }
 
 impl Default for Live {
     fn default() -> Self {
-        Self { looks: watch::Sender::new(Bytes::new()), is_running: Mutex::new(false) }
+        Self { snapshots: watch::Sender::new(Bytes::new()), is_running: Mutex::new(false) }
     }
 }
 
 /// `GET /live`: server-sent events.
-pub(super) async fn stream(node: &Arc<Node>, _: &Call) -> Result<Answer, Refusal> {
-    let mut looks = node.live.looks.subscribe();
-    if node.live.looks.receiver_count() > VIEWERS {
+pub(super) async fn stream(node: &Arc<Node>, _: &Call) -> Result<Answer, ApiError> {
+    let mut looks = node.live.snapshots.subscribe();
+    if node.live.snapshots.receiver_count() > MAX_VIEWERS {
         let why = format!(
-            "the limit of {VIEWERS} open pages is reached on this node: close one, or open the dashboard of another \
+            "the limit of {MAX_VIEWERS} open pages is reached on this node: close one, or open the dashboard of another \
              node"
         );
-        return Err(Refusal::new(StatusCode::SERVICE_UNAVAILABLE, "BUSY", why));
+        return Err(ApiError::new(StatusCode::SERVICE_UNAVAILABLE, "BUSY", why));
     }
     if !std::mem::replace(&mut *node.live.is_running.lock(), true) {
-        tokio::spawn(brokerd_base::boxed(look_on(node.clone())));
+        tokio::spawn(brokerd_base::boxed(run_sampler(node.clone())));
     }
     let (events, body) = mpsc::channel::<Bytes>(1);
     tokio::spawn(brokerd_base::boxed(async move {
@@ -65,7 +65,7 @@ pub(super) async fn stream(node: &Arc<Node>, _: &Call) -> Result<Answer, Refusal
         tokio::select! {
             () = pass_on => {}
             () = events.closed() => {}
-            () = tokio::time::sleep(LIFE) => {}
+            () = tokio::time::sleep(MAX_LIFETIME) => {}
         }
     }));
     let body = StreamBody::new(ReceiverStream::new(body).map(|event| Ok(Frame::data(event))));
@@ -73,17 +73,17 @@ pub(super) async fn stream(node: &Arc<Node>, _: &Call) -> Result<Answer, Refusal
 }
 
 /// Collects snapshots while there are viewers.
-async fn look_on(node: Arc<Node>) {
-    let mut watch = Watch::default();
+async fn run_sampler(node: Arc<Node>) {
+    let mut watch = Sampler::default();
     loop {
-        let look = watch.look(&node).await;
+        let look = watch.sample(&node).await;
         let said = serde_json::to_string(&look).unwrap_or_default();
-        node.live.looks.send_replace(format!("data: {said}\n\n").into());
+        node.live.snapshots.send_replace(format!("data: {said}\n\n").into());
         // The first snapshot has no rates, so follow up soon.
-        let pause = if watch.has_rates() { EVERY } else { EVERY / 4 };
+        let pause = if watch.has_rates() { POLL_INTERVAL } else { POLL_INTERVAL / 4 };
         tokio::time::sleep(pause).await;
         let mut is_running = node.live.is_running.lock();
-        if node.live.looks.receiver_count() == 0 {
+        if node.live.snapshots.receiver_count() == 0 {
             *is_running = false;
             return;
         }

@@ -74,7 +74,7 @@ mod tests {
     }
 
     #[test]
-    fn a_node_that_has_started_anew_has_no_rate() {
+    fn restarted_node_has_no_rates() {
         let before = counters(1_000, &[("messages.sent", 10)]);
         assert_eq!(counters(3_000, &[("messages.sent", 2)]).since(&before), None);
         assert_eq!(before.since(&before), None);

@@ -4,7 +4,7 @@
 use super::frame;
 pub use super::frame::frame_of_server;
 use super::property::{Allowed, Section};
-use super::wire::{Reader, put_binary, put_variable, variable_len};
+use super::wire::{Reader, put_binary, put_varint, varint_len};
 use super::{Limits, Violation, publish};
 use crate::packet::{Ack, Properties, Publish};
 use crate::topic::{MAX_TEXT, is_shared};
@@ -16,7 +16,7 @@ pub const PINGREQ: [u8; 2] = [0xC0, 0];
 pub const DISCONNECT: [u8; 2] = [0xE0, 0];
 
 /// In a 3.1.1 CONNECT, this bit of the protocol level identifies a bridge to mosquitto and brokerd.
-const BRIDGE: u8 = 0x80;
+const BRIDGE_BIT: u8 = 0x80;
 /// The connect flags of a retained will with QoS 1.
 const RETAINED_WILL: u8 = 0x2C;
 
@@ -76,7 +76,7 @@ pub fn connect(out: &mut Vec<u8>, connect: &ConnectOut<'_>) -> bool {
     let is_v5 = connect.version == Version::V5;
     let mut body = Vec::new();
     put_binary(&mut body, b"MQTT");
-    body.push(if is_v5 { 5 } else { 4 | if connect.is_bridge { BRIDGE } else { 0 } });
+    body.push(if is_v5 { 5 } else { 4 | if connect.is_bridge { BRIDGE_BIT } else { 0 } });
     let login = u8::from(connect.username.is_some()) << 7 | u8::from(connect.password.is_some()) << 6;
     body.push(login | if connect.will.is_some() { RETAINED_WILL } else { 0 } | u8::from(connect.is_clean) << 1);
     body.extend(connect.keep_alive.to_be_bytes());
@@ -132,9 +132,9 @@ fn put_subscribe(
     }
     let mut body = id_and_properties(version, id);
     if version == Version::V5 && identifier != 0 {
-        body[2] = 1 + variable_len(identifier as usize) as u8;
+        body[2] = 1 + varint_len(identifier as usize) as u8;
         body.push(11);
-        put_variable(&mut body, identifier as usize);
+        put_varint(&mut body, identifier as usize);
     }
     for (filter, qos) in filters {
         let options = RETAIN_AS_PUBLISHED | (retained as u8) << 4 | if is_shared(filter) { 0 } else { NO_LOCAL };
@@ -174,9 +174,9 @@ fn id_and_properties(version: Version, id: PacketId) -> Vec<u8> {
 }
 
 fn put_packet(out: &mut Vec<u8>, first: u8, body: &[u8]) {
-    out.reserve(1 + variable_len(body.len()) + body.len());
+    out.reserve(1 + varint_len(body.len()) + body.len());
     out.push(first);
-    put_variable(out, body.len());
+    put_varint(out, body.len());
     out.extend_from_slice(body);
 }
 
@@ -264,7 +264,7 @@ pub fn decode_of_server<'a>(
             let code = if reader.is_empty() { 0 } else { reader.byte()? };
             let mut text = None;
             if !reader.is_empty() {
-                each_property(&mut reader, |id, value| {
+                for_each_property(&mut reader, |id, value| {
                     text = if let (31, Value::Text(reason)) = (id, value) { Some(reason) } else { text };
                 })?;
             }
@@ -279,10 +279,10 @@ fn publish_with_ids(first: u8, mut reader: Reader<'_>) -> Result<Publish<'_>, Vi
     let topic = reader.text()?;
     let qos = Qos::from_bits((first >> 1) & 0b11).ok_or(Violation::QosInvalid)?;
     let packet_id = if qos == Qos::AtMostOnce { None } else { Some(reader.packet_id()?) };
-    let length = reader.variable()?;
+    let length = reader.varint()?;
     let properties = Properties(reader.take(length as usize)?);
     let (mut expiry, mut topic_alias) = (None, None);
-    each_number(properties, |id, value| match id {
+    for_each_number(properties, |id, value| match id {
         2 => expiry = Some(value),
         35 => topic_alias = u16::try_from(value).ok(),
         _ => {}
@@ -298,22 +298,22 @@ fn publish_with_ids(first: u8, mut reader: Reader<'_>) -> Result<Publish<'_>, Vi
 #[must_use]
 pub fn subscription_ids(properties: Properties<'_>) -> Vec<u32> {
     let mut ids = Vec::new();
-    let _ = each_number(properties, |id, value| ids.extend((id == 11).then_some(value))); // the decoder has checked them
+    let _ = for_each_number(properties, |id, value| ids.extend((id == 11).then_some(value))); // the decoder has checked them
     ids
 }
 
 /// Reads the properties of a PUBLISH (table 2-4), and passes the numeric ones to the callback.
-fn each_number(properties: Properties<'_>, mut told: impl FnMut(u8, u32)) -> Result<(), Violation> {
+fn for_each_number(properties: Properties<'_>, mut told: impl FnMut(u8, u32)) -> Result<(), Violation> {
     let mut section = Reader::new(properties.as_bytes());
     while !section.is_empty() {
         let id = section.byte()?;
         match id {
             1 => told(id, section.byte()?.into()),
-            2 => told(id, section.four()?),
+            2 => told(id, section.read_u32()?),
             3 | 8 => drop(section.text()?),
             9 => drop(section.binary()?),
-            11 => told(id, section.variable()?),
-            35 => told(id, section.two()?.into()),
+            11 => told(id, section.varint()?),
+            35 => told(id, section.read_u16()?.into()),
             38 => drop((section.text()?, section.text()?)),
             _ => return Err(Violation::PropertyNotAllowed),
         }
@@ -336,7 +336,7 @@ fn connack<'a>(version: Version, mut reader: Reader<'a>) -> Result<Connected<'a>
     };
     // A server that does not speak 5.0 refuses in the form of 3.1.1.
     if version == Version::V5 && !reader.is_empty() {
-        each_property(&mut reader, |id, value| match (id, value) {
+        for_each_property(&mut reader, |id, value| match (id, value) {
             (19, Value::Number(seconds)) => connected.server_keep_alive = u16::try_from(seconds).ok(),
             (31, Value::Text(reason)) => connected.reason_string = Some(reason),
             (33, Value::Number(most)) => connected.receive_maximum = u16::try_from(most).unwrap_or(u16::MAX).max(1),
@@ -360,15 +360,15 @@ enum Value<'a> {
 }
 
 /// Reads the properties of CONNACK or DISCONNECT (table 2-4).
-fn each_property<'a>(reader: &mut Reader<'a>, mut told: impl FnMut(u8, Value<'a>)) -> Result<(), Violation> {
-    let length = reader.variable()?;
+fn for_each_property<'a>(reader: &mut Reader<'a>, mut told: impl FnMut(u8, Value<'a>)) -> Result<(), Violation> {
+    let length = reader.varint()?;
     let mut section = Reader::new(reader.take(length as usize)?);
     while !section.is_empty() {
         let id = section.byte()?;
         let value = match id {
             36 | 37 | 40 | 41 | 42 => Value::Number(section.byte()?.into()),
-            19 | 33 | 34 => Value::Number(section.two()?.into()),
-            17 | 39 => Value::Number(section.four()?),
+            19 | 33 | 34 => Value::Number(section.read_u16()?.into()),
+            17 | 39 => Value::Number(section.read_u32()?),
             18 | 21 | 26 | 28 | 31 => Value::Text(section.text()?),
             22 => section.binary().map(|_| Value::Other)?,
             38 => section.text().and_then(|_| section.text()).map(|_| Value::Other)?,

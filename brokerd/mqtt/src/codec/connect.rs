@@ -26,7 +26,7 @@ impl ConnectError {
     }
 
     /// 5.0 answers every error (4.13.1). 3.x has a code only for an invalid identifier (3.1.1, table 3.1).
-    const fn of(version: Version, violation: Violation, maximum_packet_size: Option<u32>) -> Self {
+    const fn for_version(version: Version, violation: Violation, maximum_packet_size: Option<u32>) -> Self {
         let answer = match (version, violation) {
             (Version::V5, _) | (_, Violation::ClientIdInvalid) => Some((version, violation.reason())),
             _ => None,
@@ -48,10 +48,10 @@ impl ConnectError {
 /// # Errors
 /// No version allows this CONNECT. The connection ends.
 pub fn decode_connect<'a>(packet: &'a [u8], limits: &Limits) -> Result<Connect<'a>, ConnectError> {
-    let (mut reader, minimal) = open(packet, limits).map_err(ConnectError::silent)?;
-    let (version, is_bridge) = protocol(&mut reader)?;
+    let (mut reader, minimal) = open_body(packet, limits).map_err(ConnectError::silent)?;
+    let (version, is_bridge) = read_protocol(&mut reader)?;
     if version == Version::V5 && !minimal {
-        return Err(ConnectError::of(version, Violation::IntegerNotMinimal, None));
+        return Err(ConnectError::for_version(version, Violation::IntegerNotMinimal, None));
     }
     let mut connect = Connect {
         version,
@@ -72,42 +72,42 @@ pub fn decode_connect<'a>(packet: &'a [u8], limits: &Limits) -> Result<Connect<'
         authentication_data: None,
         properties: Properties::default(),
     };
-    match fields(reader, limits, &mut connect) {
+    match read_fields(reader, limits, &mut connect) {
         Ok(()) => Ok(connect),
-        Err(violation) => Err(ConnectError::of(version, violation, connect.maximum_packet_size)),
+        Err(violation) => Err(ConnectError::for_version(version, violation, connect.maximum_packet_size)),
     }
 }
 
 /// Returns the client identifier in a refused CONNECT, if it can be read, so that people can find the client by it.
 #[must_use]
 pub fn claimed_client_id<'a>(packet: &'a [u8], limits: &Limits) -> Option<&'a str> {
-    let (mut reader, _) = open(packet, limits).ok()?;
-    let (version, _) = protocol(&mut reader).ok()?;
+    let (mut reader, _) = open_body(packet, limits).ok()?;
+    let (version, _) = read_protocol(&mut reader).ok()?;
     reader.take(3).ok()?; // flags and keep alive
     if version == Version::V5 {
-        let length = reader.variable().ok()?;
+        let length = reader.varint().ok()?;
         reader.take(length as usize).ok()?;
     }
     reader.text().ok()
 }
 
-fn open<'a>(packet: &'a [u8], limits: &Limits) -> Result<(Reader<'a>, bool), Violation> {
+fn open_body<'a>(packet: &'a [u8], limits: &Limits) -> Result<(Reader<'a>, bool), Violation> {
     check_first_byte(*packet.first().ok_or(Violation::Truncated)?, None)?;
     let (body, minimal) = frame::body(packet, limits)?;
     Ok((Reader::new(body), minimal))
 }
 
 /// The bridges of mosquitto set this bit of a 3.x level (`try_private`, on by default).
-const BRIDGE: u8 = 0x80;
+const BRIDGE_BIT: u8 = 0x80;
 
 /// Reads protocol name and level (3.1.2.1 and 3.1.2.2), and whether the client is a bridge.
-fn protocol(reader: &mut Reader<'_>) -> Result<(Version, bool), ConnectError> {
+fn read_protocol(reader: &mut Reader<'_>) -> Result<(Version, bool), ConnectError> {
     let name = reader.binary().map_err(ConnectError::silent)?;
     if name != b"MQTT" && name != b"MQIsdp" {
         return Err(ConnectError::silent(Violation::ProtocolNameInvalid));
     }
     let level = reader.byte().map_err(ConnectError::silent)?;
-    match (name, level & !BRIDGE) {
+    match (name, level & !BRIDGE_BIT) {
         (b"MQIsdp", 3) => Ok((Version::V31, level != 3)),
         (b"MQTT", 4) => Ok((Version::V311, level != 4)),
         (b"MQTT", 5) if level == 5 => Ok((Version::V5, false)), // a 5.0 bridge uses subscription options
@@ -144,16 +144,16 @@ impl Flags {
     }
 }
 
-fn fields<'a>(mut reader: Reader<'a>, limits: &Limits, connect: &mut Connect<'a>) -> Result<(), Violation> {
+fn read_fields<'a>(mut reader: Reader<'a>, limits: &Limits, connect: &mut Connect<'a>) -> Result<(), Violation> {
     let version = connect.version;
     let flags = Flags::read(version, reader.byte()?)?;
-    (connect.clean_start, connect.keep_alive) = (flags.clean_start, reader.two()?);
+    (connect.clean_start, connect.keep_alive) = (flags.clean_start, reader.read_u16()?);
     if version == Version::V5 {
-        properties(&mut reader, connect, limits)?;
+        read_properties(&mut reader, connect, limits)?;
     }
     connect.client_id = reader.text()?;
     if let Some((qos, retain)) = flags.will {
-        connect.will = Some(will(version, &mut reader, qos, retain, limits)?);
+        connect.will = Some(read_will(version, &mut reader, qos, retain, limits)?);
     }
     // 3.1 accepts a flag without its string (section 3.1), because the Remaining Length takes precedence.
     let is_left_out = |reader: &Reader<'_>| version == Version::V31 && reader.is_empty();
@@ -168,7 +168,7 @@ fn fields<'a>(mut reader: Reader<'a>, limits: &Limits, connect: &mut Connect<'a>
 }
 
 /// Section 3.1.2.11.
-fn properties<'a>(reader: &mut Reader<'a>, connect: &mut Connect<'a>, limits: &Limits) -> Result<(), Violation> {
+fn read_properties<'a>(reader: &mut Reader<'a>, connect: &mut Connect<'a>, limits: &Limits) -> Result<(), Violation> {
     let mut section = Section::open(reader, Allowed::CONNECT, limits)?;
     connect.properties = section.properties();
     while let Some(property) = section.next()? {
@@ -191,7 +191,7 @@ fn properties<'a>(reader: &mut Reader<'a>, connect: &mut Connect<'a>, limits: &L
 }
 
 /// Sections 3.1.3.2 to 3.1.3.4.
-fn will<'a>(
+fn read_will<'a>(
     version: Version,
     reader: &mut Reader<'a>,
     qos: Qos,

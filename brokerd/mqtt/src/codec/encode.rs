@@ -2,13 +2,13 @@
 //! writes nothing if a packet cannot be encoded.
 
 use super::Recipient;
-use super::wire::{MAX_VARIABLE, put_binary, put_variable, variable_len};
+use super::wire::{MAX_VARINT, put_binary, put_varint, varint_len};
 use crate::packet::AckKind;
 use crate::topic::MAX_TEXT;
 use crate::{PacketId, Qos, ReasonCode, Version};
 
 /// The longest packet that MQTT can carry, header included (2.1.4).
-pub const MAX_PACKET_LEN: usize = 5 + MAX_VARIABLE;
+pub const MAX_PACKET_LEN: usize = 5 + MAX_VARINT;
 
 const MESSAGE_EXPIRY: u8 = 2;
 const SUBSCRIPTION_ID: u8 = 11;
@@ -49,7 +49,7 @@ struct Lengths {
 
 impl Lengths {
     /// `None` if the packet cannot be encoded.
-    fn of(version: Version, publish: &PublishOut<'_>) -> Option<Self> {
+    fn compute(version: Version, publish: &PublishOut<'_>) -> Option<Self> {
         let is_v5 = version == Version::V5;
         let has_id = publish.qos != Qos::AtMostOnce;
         let names_topic = !publish.topic.is_empty() || (is_v5 && publish.topic_alias.is_some());
@@ -65,14 +65,14 @@ impl Lengths {
             properties =
                 publish.properties.len() + publish.expiry.map_or(0, |_| 5) + publish.topic_alias.map_or(0, |_| 3);
             for &id in publish.subscription_ids {
-                if id == 0 || id as usize > MAX_VARIABLE {
+                if id == 0 || id as usize > MAX_VARINT {
                     return None;
                 }
-                properties += 1 + variable_len(id as usize);
+                properties += 1 + varint_len(id as usize);
             }
-            remaining += variable_len(properties) + properties;
+            remaining += varint_len(properties) + properties;
         }
-        (remaining <= MAX_VARIABLE).then_some(Self { properties, remaining })
+        (remaining <= MAX_VARINT).then_some(Self { properties, remaining })
     }
 }
 
@@ -80,7 +80,8 @@ impl Lengths {
 /// [MQTT-3.1.2-24]. `usize::MAX` if the packet cannot be encoded.
 #[must_use]
 pub fn publish_len(version: Version, publish: &PublishOut<'_>) -> usize {
-    Lengths::of(version, publish).map_or(usize::MAX, |lengths| 1 + variable_len(lengths.remaining) + lengths.remaining)
+    Lengths::compute(version, publish)
+        .map_or(usize::MAX, |lengths| 1 + varint_len(lengths.remaining) + lengths.remaining)
 }
 
 /// Appends a PUBLISH (3.3). Writes nothing and returns `false` if MQTT cannot carry it:
@@ -89,36 +90,36 @@ pub fn publish_len(version: Version, publish: &PublishOut<'_>) -> usize {
 /// - neither topic nor alias
 /// - an alias or subscription identifier of 0
 pub fn publish(out: &mut Vec<u8>, version: Version, publish: &PublishOut<'_>) -> bool {
-    let Some(lengths) = Lengths::of(version, publish) else {
+    let Some(lengths) = Lengths::compute(version, publish) else {
         return false;
     };
     out.reserve(5 + lengths.remaining);
-    head(out, version, publish, &lengths);
+    put_header(out, version, publish, &lengths);
     out.extend_from_slice(publish.payload);
     true
 }
 
 /// Like `publish`, but without the payload, which must follow. So a large payload is not copied for each receiver.
 pub fn publish_head(out: &mut Vec<u8>, version: Version, publish: &PublishOut<'_>) -> bool {
-    let lengths = Lengths::of(version, publish);
+    let lengths = Lengths::compute(version, publish);
     if let Some(lengths) = &lengths {
-        head(out, version, publish, lengths);
+        put_header(out, version, publish, lengths);
     }
     lengths.is_some()
 }
 
 #[inline(always)] // copies header and payload in one function
-fn head(out: &mut Vec<u8>, version: Version, publish: &PublishOut<'_>, lengths: &Lengths) {
+fn put_header(out: &mut Vec<u8>, version: Version, publish: &PublishOut<'_>, lengths: &Lengths) {
     let has_id = publish.qos != Qos::AtMostOnce;
     let dup = u8::from(publish.dup && has_id);
     out.push(0x30 | dup << 3 | (publish.qos as u8) << 1 | u8::from(publish.retain));
-    put_variable(out, lengths.remaining);
+    put_varint(out, lengths.remaining);
     put_binary(out, publish.topic);
     if let Some(id) = publish.packet_id.filter(|_| has_id) {
         out.extend_from_slice(&id.get().to_be_bytes());
     }
     if version == Version::V5 {
-        put_variable(out, lengths.properties);
+        put_varint(out, lengths.properties);
         out.extend_from_slice(publish.properties);
         if let Some(seconds) = publish.expiry {
             out.push(MESSAGE_EXPIRY);
@@ -126,7 +127,7 @@ fn head(out: &mut Vec<u8>, version: Version, publish: &PublishOut<'_>, lengths: 
         }
         for &id in publish.subscription_ids {
             out.push(SUBSCRIPTION_ID);
-            put_variable(out, id as usize);
+            put_varint(out, id as usize);
         }
         if let Some(alias) = publish.topic_alias {
             out.push(TOPIC_ALIAS);
@@ -156,9 +157,9 @@ pub fn ack(out: &mut Vec<u8>, to: Recipient, kind: AckKind, packet_id: PacketId,
     };
     let properties = 3 + text.len();
     out.push(first);
-    put_variable(out, 3 + variable_len(properties) + properties);
+    put_varint(out, 3 + varint_len(properties) + properties);
     out.extend_from_slice(&[high, low, reason as u8]);
-    put_variable(out, properties);
+    put_varint(out, properties);
     out.push(REASON_STRING);
     put_binary(out, text.as_bytes());
 }

@@ -1,7 +1,7 @@
 //! Finds the end of a packet and checks its first byte. Checks the header before the body arrives, so that the server
 //! never waits for a packet, or buffers one, that it will refuse. Never looks into the body.
 
-use super::wire::variable;
+use super::wire::parse_varint;
 use super::{Limits, Violation};
 use crate::Version;
 
@@ -46,7 +46,7 @@ pub fn frame(buf: &[u8], version: Option<Version>, limits: &Limits) -> Result<Fr
         return Ok(Framed::Incomplete { needed: 0 });
     };
     check_first_byte(first, version)?;
-    let Some(header) = header(buf, limits)? else {
+    let Some(header) = parse_header(buf, limits)? else {
         return Ok(Framed::Incomplete { needed: 0 });
     };
     if version == Some(Version::V5) && !header.minimal {
@@ -67,14 +67,14 @@ pub fn frame_of_server(buf: &[u8], limits: &Limits) -> Result<Framed, Violation>
         (PUBREL, 0b0010) | (CONNACK | PUBACK | PUBREC | PUBCOMP | SUBACK | UNSUBACK | PINGRESP | DISCONNECT, 0) => {}
         _ => return Err(Violation::ReservedPacketType),
     }
-    let Some(header) = header(buf, limits)? else { return Ok(Framed::Incomplete { needed: 0 }) };
+    let Some(header) = parse_header(buf, limits)? else { return Ok(Framed::Incomplete { needed: 0 }) };
     let len = header.len + header.remaining;
     Ok(if buf.len() < len { Framed::Incomplete { needed: len } } else { Framed::Packet { len } })
 }
 
 /// Returns the body of `packet`, which must be exactly one frame, and whether its length was encoded minimally.
 pub(crate) fn body<'a>(packet: &'a [u8], limits: &Limits) -> Result<(&'a [u8], bool), Violation> {
-    let header = header(packet, limits)?.ok_or(Violation::Truncated)?;
+    let header = parse_header(packet, limits)?.ok_or(Violation::Truncated)?;
     let body = packet.get(header.len..).unwrap_or_default();
     match body.len().cmp(&header.remaining) {
         std::cmp::Ordering::Less => Err(Violation::Truncated),
@@ -90,8 +90,8 @@ struct Header {
     minimal: bool,
 }
 
-fn header(buf: &[u8], limits: &Limits) -> Result<Option<Header>, Violation> {
-    let Some(length) = variable(buf.get(1..).unwrap_or_default())? else {
+fn parse_header(buf: &[u8], limits: &Limits) -> Result<Option<Header>, Violation> {
+    let Some(length) = parse_varint(buf.get(1..).unwrap_or_default())? else {
         return Ok(None);
     };
     let header = Header { len: 1 + length.width, remaining: length.value as usize, minimal: length.minimal };

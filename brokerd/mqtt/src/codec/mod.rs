@@ -1,29 +1,29 @@
 //! The codec between bytes and packets. It is strict, and does not allocate for PUBLISH and acknowledgements. It keeps
 //! no state between packets, and never decides how to react to a packet.
 
-mod both_ways;
 pub mod client;
-mod cold;
 mod connect;
 mod decode;
+mod disconnect_auth;
 mod encode;
 mod frame;
 mod property;
 mod publish;
 mod recipient;
+mod responses;
 mod subscribe;
 mod violation;
 pub(crate) mod wire;
 
-pub use both_ways::{AuthOut, auth, disconnect, redirect};
-pub use cold::{ConnAck, codes_fit, connack, pingresp, suback, unsuback};
 pub use connect::{ConnectError, claimed_client_id, decode_connect};
 pub use decode::decode;
+pub use disconnect_auth::{AuthOut, auth, disconnect, redirect};
 pub use encode::{MAX_PACKET_LEN, PublishOut, ack, publish, publish_head, publish_len};
 pub use frame::{Framed, frame};
 pub use property::{Property, check_forwardable, filter_properties, forwardable, properties, put_user_property};
 pub(crate) use property::{has_control_character, without_control_characters};
 pub use recipient::Recipient;
+pub use responses::{ConnAck, codes_fit, connack, pingresp, suback, unsuback};
 pub use violation::Violation;
 
 /// The limits for packets from clients. CONNACK states only the first one.

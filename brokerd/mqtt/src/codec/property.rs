@@ -54,7 +54,7 @@ pub enum Property<'a> {
 pub(crate) struct Allowed(u64, u64);
 
 impl Allowed {
-    const fn of(ids: &[u8]) -> Self {
+    const fn from_ids(ids: &[u8]) -> Self {
         let mut bits = 0;
         let mut at = 0;
         while at < ids.len() {
@@ -64,23 +64,23 @@ impl Allowed {
         Self(bits, 0)
     }
 
-    const fn and_of_servers(self, ids: &[u8]) -> Self {
-        Self(self.0, Self::of(ids).0)
+    const fn with_server_only(self, ids: &[u8]) -> Self {
+        Self(self.0, Self::from_ids(ids).0)
     }
 
-    pub(crate) const CONNECT: Self = Self::of(&[17, 21, 22, 23, 25, 33, 34, 38, 39]);
-    pub(crate) const WILL: Self = Self::of(&[1, 2, 3, 8, 9, 24, 38]);
-    pub(crate) const PUBLISH: Self = Self::of(&[1, 2, 3, 8, 9, 35, 38]).and_of_servers(&[11]);
-    pub(crate) const ACK: Self = Self::of(&[31, 38]);
-    pub(crate) const SUBSCRIBE: Self = Self::of(&[11, 38]);
-    pub(crate) const UNSUBSCRIBE: Self = Self::of(&[38]);
-    pub(crate) const DISCONNECT: Self = Self::of(&[17, 31, 38]).and_of_servers(&[28]);
-    pub(crate) const AUTH: Self = Self::of(&[21, 22, 31, 38]);
+    pub(crate) const CONNECT: Self = Self::from_ids(&[17, 21, 22, 23, 25, 33, 34, 38, 39]);
+    pub(crate) const WILL: Self = Self::from_ids(&[1, 2, 3, 8, 9, 24, 38]);
+    pub(crate) const PUBLISH: Self = Self::from_ids(&[1, 2, 3, 8, 9, 35, 38]).with_server_only(&[11]);
+    pub(crate) const ACK: Self = Self::from_ids(&[31, 38]);
+    pub(crate) const SUBSCRIBE: Self = Self::from_ids(&[11, 38]);
+    pub(crate) const UNSUBSCRIBE: Self = Self::from_ids(&[38]);
+    pub(crate) const DISCONNECT: Self = Self::from_ids(&[17, 31, 38]).with_server_only(&[28]);
+    pub(crate) const AUTH: Self = Self::from_ids(&[21, 22, 31, 38]);
     /// Properties that subscribers receive unchanged [MQTT-3.3.2-4, -15, -16, -17, -18, -20].
-    const FORWARDED: Self = Self::of(&[1, 3, 8, 9, 38]);
-    const ANY_FROM_CLIENT: Self = Self::of(&[1, 2, 3, 8, 9, 11, 17, 21, 22, 23, 24, 25, 31, 33, 34, 35, 38, 39]);
+    const FORWARDED: Self = Self::from_ids(&[1, 3, 8, 9, 38]);
+    const ANY_FROM_CLIENT: Self = Self::from_ids(&[1, 2, 3, 8, 9, 11, 17, 21, 22, 23, 24, 25, 31, 33, 34, 35, 38, 39]);
     /// All properties of table 2-4, including those that only a server sends.
-    const KNOWN: Self = Self::of(&[
+    const KNOWN: Self = Self::from_ids(&[
         1, 2, 3, 8, 9, 11, 17, 18, 19, 21, 22, 23, 24, 25, 26, 28, 31, 33, 34, 35, 36, 37, 38, 39, 40, 41, 42,
     ]);
 
@@ -89,25 +89,28 @@ impl Allowed {
     }
 }
 
-const USER: u8 = 38;
+const USER_PROPERTY: u8 = 38;
 
 pub(crate) struct Section<'a> {
     reader: Reader<'a>,
     allowed: Allowed,
     seen: u64,
     /// How many more User Properties are allowed.
-    users_left: usize,
+    user_properties_left: usize,
 }
 
 impl<'a> Section<'a> {
     pub(crate) fn open(packet: &mut Reader<'a>, allowed: Allowed, limits: &Limits) -> Result<Self, Violation> {
-        let len = packet.variable()?;
-        Ok(Self { users_left: limits.max_user_properties, ..Self::over(packet.take(len as usize)?, allowed) })
+        let len = packet.varint()?;
+        Ok(Self {
+            user_properties_left: limits.max_user_properties,
+            ..Self::from_checked(packet.take(len as usize)?, allowed)
+        })
     }
 
     /// Reads a section that the decoder or a peer has already checked.
-    const fn over(bytes: &'a [u8], allowed: Allowed) -> Self {
-        Self { reader: Reader::new(bytes), allowed, seen: 0, users_left: usize::MAX }
+    const fn from_checked(bytes: &'a [u8], allowed: Allowed) -> Self {
+        Self { reader: Reader::new(bytes), allowed, seen: 0, user_properties_left: usize::MAX }
     }
 
     /// The whole section. Call this before reading any property.
@@ -128,12 +131,13 @@ impl<'a> Section<'a> {
             let is_of_servers = Allowed(self.allowed.1, 0).has(id);
             return Err(if is_of_servers { Violation::PropertyServerOnly } else { Violation::PropertyNotAllowed });
         }
-        if id != USER && self.seen & (1 << id) != 0 {
+        if id != USER_PROPERTY && self.seen & (1 << id) != 0 {
             return Err(Violation::PropertyDuplicate);
         }
         self.seen |= 1 << id;
-        if id == USER {
-            self.users_left = self.users_left.checked_sub(1).ok_or(Violation::UserPropertiesTooMany)?;
+        if id == USER_PROPERTY {
+            self.user_properties_left =
+                self.user_properties_left.checked_sub(1).ok_or(Violation::UserPropertiesTooMany)?;
         }
         read_value(id, &mut self.reader).map(Some)
     }
@@ -147,26 +151,26 @@ impl<'a> Section<'a> {
 fn read_value<'a>(id: u8, reader: &mut Reader<'a>) -> Result<Property<'a>, Violation> {
     Ok(match id {
         1 => Property::PayloadFormat(flag(reader)?),
-        2 => Property::MessageExpiry(reader.four()?),
+        2 => Property::MessageExpiry(reader.read_u32()?),
         3 => Property::ContentType(reader.text()?),
         8 => Property::ResponseTopic(response_topic(reader)?),
         9 => Property::CorrelationData(reader.binary()?),
-        11 => Property::SubscriptionId(not_zero(reader.variable()?)?),
-        17 => Property::SessionExpiry(reader.four()?),
+        11 => Property::SubscriptionId(not_zero(reader.varint()?)?),
+        17 => Property::SessionExpiry(reader.read_u32()?),
         21 => Property::AuthenticationMethod(reader.text()?),
         22 => Property::AuthenticationData(reader.binary()?),
         23 => Property::RequestProblemInformation(flag(reader)?),
-        24 => Property::WillDelay(reader.four()?),
+        24 => Property::WillDelay(reader.read_u32()?),
         25 => Property::RequestResponseInformation(flag(reader)?),
         31 => Property::ReasonString(reader.text()?),
-        33 => Property::ReceiveMaximum(not_zero(reader.two()?)?),
-        34 => Property::TopicAliasMaximum(reader.two()?),
-        35 => match reader.two()? {
+        33 => Property::ReceiveMaximum(not_zero(reader.read_u16()?)?),
+        34 => Property::TopicAliasMaximum(reader.read_u16()?),
+        35 => match reader.read_u16()? {
             0 => return Err(Violation::TopicAliasZero),
             alias => Property::TopicAlias(alias),
         },
-        USER => Property::User(reader.text()?, reader.text()?),
-        39 => Property::MaximumPacketSize(not_zero(reader.four()?)?),
+        USER_PROPERTY => Property::User(reader.text()?, reader.text()?),
+        39 => Property::MaximumPacketSize(not_zero(reader.read_u32()?)?),
         _ => return Err(Violation::PropertyNotAllowed),
     })
 }
@@ -191,7 +195,7 @@ fn response_topic<'a>(reader: &mut Reader<'a>) -> Result<&'a str, Violation> {
 impl<'a> Properties<'a> {
     /// The properties in the order of the packet.
     pub fn iter(self) -> impl Iterator<Item = Property<'a>> + use<'a> {
-        let mut section = Section::over(self.as_bytes(), Allowed::ANY_FROM_CLIENT);
+        let mut section = Section::from_checked(self.as_bytes(), Allowed::ANY_FROM_CLIENT);
         // The decoder has checked the properties. An error is impossible, and would end the iteration.
         std::iter::from_fn(move || section.next().ok().flatten())
     }
@@ -244,7 +248,7 @@ fn is_printable(property: &Property<'_>) -> bool {
 }
 
 fn select(all: &[u8], is_wanted: impl Fn(&Property<'_>) -> bool) -> Cow<'_, [u8]> {
-    let mut section = Section::over(all, Allowed::ANY_FROM_CLIENT);
+    let mut section = Section::from_checked(all, Allowed::ANY_FROM_CLIENT);
     let mut kept = Cow::Borrowed(&all[..0]);
     let mut kept_to = 0;
     loop {
@@ -275,5 +279,5 @@ const fn is_forwarded(property: &Property<'_>) -> bool {
 /// Whether `bytes`, from another node, are a valid result of `forwardable`: complete, and without other properties.
 #[must_use]
 pub fn check_forwardable(bytes: &[u8]) -> bool {
-    Section::over(bytes, Allowed::FORWARDED).check().is_ok()
+    Section::from_checked(bytes, Allowed::FORWARDED).check().is_ok()
 }

@@ -1,6 +1,6 @@
 //! The limits that a client sets for the responses that it receives.
 
-use super::wire::variable_len;
+use super::wire::varint_len;
 use crate::{ReasonCode, Version};
 
 /// What a client accepts in a response. The smallest CONNACK has five bytes, so every connected client accepts all
@@ -26,7 +26,7 @@ impl Recipient {
     /// Whether the client accepts a packet with this Remaining Length [MQTT-3.1.2-24].
     #[must_use]
     pub const fn takes(self, remaining: usize) -> bool {
-        let length = 1 + variable_len(remaining) + remaining;
+        let length = 1 + varint_len(remaining) + remaining;
         !matches!(self.version, Version::V5) || length <= self.maximum_packet_size as usize
     }
 
@@ -37,6 +37,6 @@ impl Recipient {
             return None;
         }
         let properties = 3 + reason.text().len();
-        Some(reason.text()).filter(|_| self.takes(bare + variable_len(properties) + properties))
+        Some(reason.text()).filter(|_| self.takes(bare + varint_len(properties) + properties))
     }
 }

@@ -5,7 +5,7 @@ use crate::PacketId;
 use crate::topic::{self, scan};
 
 /// The largest Variable Byte Integer (1.5.5).
-pub(crate) const MAX_VARIABLE: usize = 268_435_455;
+pub(crate) const MAX_VARINT: usize = 268_435_455;
 
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Reader<'a> {
@@ -39,16 +39,16 @@ impl<'a> Reader<'a> {
         self.array::<1>().map(|[byte]| byte)
     }
 
-    pub(crate) fn two(&mut self) -> Result<u16, Violation> {
+    pub(crate) fn read_u16(&mut self) -> Result<u16, Violation> {
         self.array().map(u16::from_be_bytes)
     }
 
-    pub(crate) fn four(&mut self) -> Result<u32, Violation> {
+    pub(crate) fn read_u32(&mut self) -> Result<u32, Violation> {
         self.array().map(u32::from_be_bytes)
     }
 
     pub(crate) fn packet_id(&mut self) -> Result<PacketId, Violation> {
-        PacketId::new(self.two()?).ok_or(Violation::PacketIdZero)
+        PacketId::new(self.read_u16()?).ok_or(Violation::PacketIdZero)
     }
 
     pub(crate) fn take(&mut self, len: usize) -> Result<&'a [u8], Violation> {
@@ -59,7 +59,7 @@ impl<'a> Reader<'a> {
 
     /// Binary Data (1.5.6).
     pub(crate) fn binary(&mut self) -> Result<&'a [u8], Violation> {
-        let len = self.two()?;
+        let len = self.read_u16()?;
         self.take(usize::from(len))
     }
 
@@ -102,8 +102,8 @@ impl<'a> Reader<'a> {
     }
 
     /// A Variable Byte Integer of a 5.0 packet [MQTT-1.5.5-1].
-    pub(crate) fn variable(&mut self) -> Result<u32, Violation> {
-        let integer = variable(self.rest)?.ok_or(Violation::Truncated)?;
+    pub(crate) fn varint(&mut self) -> Result<u32, Violation> {
+        let integer = parse_varint(self.rest)?.ok_or(Violation::Truncated)?;
         if !integer.minimal {
             return Err(Violation::IntegerNotMinimal);
         }
@@ -113,7 +113,7 @@ impl<'a> Reader<'a> {
 }
 
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct Variable {
+pub(crate) struct VarInt {
     pub(crate) value: u32,
     /// Its encoded length in bytes.
     pub(crate) width: usize,
@@ -121,18 +121,18 @@ pub(crate) struct Variable {
 }
 
 /// Reads a Variable Byte Integer from the front of `bytes`. Returns `None` if it is incomplete.
-pub(crate) fn variable(bytes: &[u8]) -> Result<Option<Variable>, Violation> {
+pub(crate) fn parse_varint(bytes: &[u8]) -> Result<Option<VarInt>, Violation> {
     let mut value = 0;
     for (at, &byte) in bytes.iter().take(4).enumerate() {
         value |= u32::from(byte & 0x7F) << (7 * at);
         if byte & 0x80 == 0 {
-            return Ok(Some(Variable { value, width: at + 1, minimal: at == 0 || byte != 0 }));
+            return Ok(Some(VarInt { value, width: at + 1, minimal: at == 0 || byte != 0 }));
         }
     }
     if bytes.len() < 4 { Ok(None) } else { Err(Violation::IntegerTooLong) }
 }
 
-pub(crate) const fn variable_len(value: usize) -> usize {
+pub(crate) const fn varint_len(value: usize) -> usize {
     match value {
         0..=127 => 1,
         128..=16_383 => 2,
@@ -141,8 +141,8 @@ pub(crate) const fn variable_len(value: usize) -> usize {
     }
 }
 
-/// Appends a Variable Byte Integer. `value` must not exceed `MAX_VARIABLE`.
-pub(crate) fn put_variable(out: &mut Vec<u8>, mut value: usize) {
+/// Appends a Variable Byte Integer. `value` must not exceed `MAX_VARINT`.
+pub(crate) fn put_varint(out: &mut Vec<u8>, mut value: usize) {
     while value > 0x7F {
         out.push((value & 0x7F) as u8 | 0x80);
         value >>= 7;

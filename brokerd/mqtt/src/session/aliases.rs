@@ -4,16 +4,16 @@
 use hashbrown::HashMap;
 
 /// The size of an alias property. An alias saves nothing for a topic up to this length.
-const PROPERTY: usize = 3;
+const PROPERTY_SIZE: usize = 3;
 /// A longer topic never gets an alias, because each connection would store it.
-const MAX_LENGTH: usize = 1024;
+const MAX_TOPIC_LEN: usize = 1024;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Naming {
+pub(super) enum TopicForm {
     /// Only the name.
     Plain,
     /// The name, and a new alias for it.
-    Introduce(u16),
+    NewAlias(u16),
     /// Only the alias.
     Known(u16),
 }
@@ -30,15 +30,15 @@ impl Aliases {
         (maximum > 0).then(|| Box::new(Self { maximum, known: HashMap::default() }))
     }
 
-    pub(super) fn naming(&self, topic: &[u8]) -> Naming {
-        if topic.len() <= PROPERTY || topic.len() > MAX_LENGTH {
-            return Naming::Plain;
+    pub(super) fn form_for(&self, topic: &[u8]) -> TopicForm {
+        if topic.len() <= PROPERTY_SIZE || topic.len() > MAX_TOPIC_LEN {
+            return TopicForm::Plain;
         }
         if let Some(alias) = self.known.get(topic) {
-            return Naming::Known(*alias);
+            return TopicForm::Known(*alias);
         }
         let next = u16::try_from(self.known.len() + 1).ok().filter(|next| *next <= self.maximum);
-        next.map_or(Naming::Plain, Naming::Introduce)
+        next.map_or(TopicForm::Plain, TopicForm::NewAlias)
     }
 
     /// Returns the topic of an alias. This searches all aliases, and serves only to read written packets.
@@ -46,7 +46,7 @@ impl Aliases {
         self.known.iter().find(|(_, known)| **known == alias).map(|(topic, _)| &**topic)
     }
 
-    pub(super) fn introduced(&mut self, topic: &[u8], alias: u16) {
+    pub(super) fn insert(&mut self, topic: &[u8], alias: u16) {
         self.known.insert(topic.into(), alias);
     }
 }

@@ -34,7 +34,7 @@ pub struct Authentication {
 #[derive(Debug)]
 struct Exchange {
     /// Whether the mechanism is working, so that the client must wait.
-    is_at_work: bool,
+    is_verifying: bool,
     rounds: u8,
     bytes: usize,
     deadline: Time,
@@ -45,10 +45,10 @@ impl Authentication {
     #[must_use]
     pub fn begin(method: Arc<str>, data: Option<&[u8]>, deadline: Time) -> Self {
         let bytes = data.map_or(0, <[u8]>::len);
-        Self { method, exchange: Some(Exchange { is_at_work: true, rounds: 1, bytes, deadline }) }
+        Self { method, exchange: Some(Exchange { is_verifying: true, rounds: 1, bytes, deadline }) }
     }
 
-    pub(super) const fn done(method: Arc<str>) -> Self {
+    pub(super) const fn completed(method: Arc<str>) -> Self {
         Self { method, exchange: None }
     }
 
@@ -67,13 +67,13 @@ impl Authentication {
         let bytes = auth.data.map_or(0, <[u8]>::len);
         match (auth.reason, &mut self.exchange) {
             (ReasonCode::ReAuthenticate, None) => {
-                self.exchange = Some(Exchange { is_at_work: true, rounds: 1, bytes, deadline });
+                self.exchange = Some(Exchange { is_verifying: true, rounds: 1, bytes, deadline });
                 Ok(())
             }
-            (ReasonCode::ContinueAuthentication, Some(exchange)) if !exchange.is_at_work => {
-                exchange.is_at_work = true;
+            (ReasonCode::ContinueAuthentication, Some(exchange)) if !exchange.is_verifying => {
+                exchange.is_verifying = true;
                 exchange.rounds += 1;
-                exchange.add(bytes)
+                exchange.count_bytes(bytes)
             }
             _ => Err(Violation::UnexpectedAuth),
         }
@@ -85,12 +85,12 @@ impl Authentication {
     /// The exchange exceeds a limit, or the client does not accept so large a packet.
     pub fn go_on(&mut self, data: &[u8], limit: Option<u32>, wire: &mut Vec<u8>) -> Result<(), Violation> {
         let exchange = self.exchange.as_mut().ok_or(Violation::UnexpectedAuth)?;
-        exchange.is_at_work = false;
-        exchange.add(data.len())?;
-        self.say(ReasonCode::ContinueAuthentication, Some(data), limit, wire)
+        exchange.is_verifying = false;
+        exchange.count_bytes(data.len())?;
+        self.send_auth(ReasonCode::ContinueAuthentication, Some(data), limit, wire)
     }
 
-    fn say(
+    fn send_auth(
         &self,
         reason: ReasonCode,
         data: Option<&[u8]>,
@@ -105,20 +105,20 @@ impl Authentication {
         self.exchange.as_ref().map(|exchange| exchange.deadline)
     }
 
-    fn is_at_work(&self) -> bool {
-        self.exchange.as_ref().is_some_and(|exchange| exchange.is_at_work)
+    fn is_verifying(&self) -> bool {
+        self.exchange.as_ref().is_some_and(|exchange| exchange.is_verifying)
     }
 }
 
 impl Exchange {
-    const fn add(&mut self, bytes: usize) -> Result<(), Violation> {
+    const fn count_bytes(&mut self, bytes: usize) -> Result<(), Violation> {
         self.bytes += bytes;
         if self.rounds > MAX_ROUNDS || self.bytes > MAX_BYTES { Err(Violation::AuthTooLong) } else { Ok(()) }
     }
 }
 
 impl Session {
-    pub(super) fn auth(
+    pub(super) fn handle_auth(
         &mut self,
         auth: &Auth<'_>,
         limits: &SessionLimits,
@@ -138,12 +138,12 @@ impl Session {
     pub fn authenticated(&mut self, verdict: Verdict, out: &mut Outputs) {
         let Some(connection) = self.connection.as_mut() else { return };
         let limit = Some(connection.maximum_packet_size);
-        let Some(authentication) = connection.authentication.as_mut().filter(|it| it.is_at_work()) else { return };
+        let Some(authentication) = connection.authentication.as_mut().filter(|it| it.is_verifying()) else { return };
         let answered = match verdict {
             Verdict::Continue(data) => authentication.go_on(&data, limit, &mut out.wire),
             Verdict::Success(data) => {
                 authentication.exchange = None;
-                authentication.say(ReasonCode::Success, data.as_deref(), limit, &mut out.wire)
+                authentication.send_auth(ReasonCode::Success, data.as_deref(), limit, &mut out.wire)
             }
             Verdict::Failure => {
                 out.events.push(Event::Close(Closing::Server(ReasonCode::NotAuthorized))); // [MQTT-4.12.1-2]

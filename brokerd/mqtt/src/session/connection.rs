@@ -30,7 +30,7 @@ pub struct Connection {
     /// Whether the client wants reason strings.
     pub wants_reasons: bool,
     /// Whether publishers wait for this client if its queue is long. False once the client was found to be slow.
-    pub(super) is_flowing: bool,
+    pub(super) has_backpressure: bool,
     /// Whether all messages for the client stay in its queue.
     pub(super) is_on_hold: bool,
     /// Whether topics and properties with control characters are sent.
@@ -43,7 +43,7 @@ pub struct Connection {
     aliases: Box<[Option<Arc<str>>]>,
     alias_maximum: u16,
     /// Our aliases for the client.
-    pub(super) ours: Option<Box<Aliases>>,
+    pub(super) outbound_aliases: Option<Box<Aliases>>,
 }
 
 impl Connection {
@@ -58,17 +58,17 @@ impl Connection {
             our_receive_maximum: negotiated.our_receive_maximum,
             maximum_packet_size: negotiated.maximum_packet_size.unwrap_or(u32::MAX),
             wants_reasons: negotiated.wants_reasons,
-            is_flowing: true,
+            has_backpressure: true,
             is_on_hold: false,
             accepts_control_characters: false,
             max_session_expiry: negotiated.max_session_expiry,
             authentication: negotiated
                 .authentication_method
                 .clone()
-                .map(|method| Box::new(Authentication::done(method))),
+                .map(|method| Box::new(Authentication::completed(method))),
             aliases: Box::default(), // allocated for the first alias
             alias_maximum: negotiated.our_alias_maximum,
-            ours: Aliases::new(negotiated.alias_maximum),
+            outbound_aliases: Aliases::new(negotiated.alias_maximum),
         }
     }
 
@@ -97,7 +97,7 @@ impl Connection {
     /// The topic of an alias that we sent to the client.
     #[must_use]
     pub fn topic_behind(&self, alias: u16) -> Option<String> {
-        Some(String::from_utf8_lossy(self.ours.as_ref()?.topic(alias)?).into_owned())
+        Some(String::from_utf8_lossy(self.outbound_aliases.as_ref()?.topic(alias)?).into_owned())
     }
 
     pub(super) fn auth_deadline(&self) -> Option<Time> {
@@ -107,7 +107,7 @@ impl Connection {
     /// Resolves the alias of a PUBLISH, or records a new one (5.0 section 3.3.2.3.4).
     pub(super) fn resolve(&mut self, publish: &Publish<'_>) -> Result<Topic, Violation> {
         let Some(alias) = publish.topic_alias else {
-            return if publish.topic.is_empty() { Err(Violation::TopicAliasUnknown) } else { Ok(Topic::Given) };
+            return if publish.topic.is_empty() { Err(Violation::TopicAliasUnknown) } else { Ok(Topic::InPacket) };
         };
         if alias > self.alias_maximum {
             return Err(Violation::TopicAliasTooLarge);
@@ -117,16 +117,16 @@ impl Connection {
         }
         let known = self.aliases.get_mut(usize::from(alias).wrapping_sub(1)).ok_or(Violation::TopicAliasZero)?;
         if publish.topic.is_empty() {
-            return known.clone().map(Topic::Known).ok_or(Violation::TopicAliasUnknown);
+            return known.clone().map(Topic::FromAlias).ok_or(Violation::TopicAliasUnknown);
         }
         *known = Some(publish.topic.into());
-        Ok(Topic::Given)
+        Ok(Topic::InPacket)
     }
 }
 
 pub(super) enum Topic {
     /// The packet contains the topic.
-    Given,
+    InPacket,
     /// An alias that was set earlier.
-    Known(Arc<str>),
+    FromAlias(Arc<str>),
 }

@@ -1,5 +1,5 @@
 //! State that most sessions rarely have. It takes no memory until it first changes. Only
-//! [`Session::rest`](super::Session::rest) frees it.
+//! [`Session::free_if_empty`](super::Session::rest) frees it.
 
 use std::fmt;
 use std::ops::{Deref, DerefMut};
@@ -24,7 +24,7 @@ impl<T: Empty> Lazy<T> {
         self.0.is_none()
     }
 
-    pub(super) fn rest(&mut self) {
+    pub(super) fn free_if_empty(&mut self) {
         self.0.take_if(|value| value.is_empty());
     }
 }

@@ -4,43 +4,43 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound::{Excluded, Unbounded};
 use std::ops::RangeInclusive;
 
+use super::entry::Entry;
 use super::outbound::Outbound;
-use super::place::Place;
 use super::queue::{Priorities, Queue};
 use super::window::InFlight;
-use super::{CopyId, Delivery, KeptMessage, Outputs, Stage};
+use super::{CopyId, Delivery, MessageMeta, Outputs, Stage};
 use crate::MessageId;
 
 impl Outbound {
-    pub(super) fn restore(last_seq: u64, messages: impl IntoIterator<Item = KeptMessage>) -> Self {
-        let mut outbound = Self { is_kept: true, last_seq, ..Self::default() };
+    pub(super) fn restore(last_seq: u64, messages: impl IntoIterator<Item = MessageMeta>) -> Self {
+        let mut outbound = Self { is_stored: true, last_seq, ..Self::default() };
         let unranked = Priorities::default(); // until the bodies reveal the topics
-        for KeptMessage { seq, qos, size, expires_at, stage } in messages {
+        for MessageMeta { seq, qos, size, expires_at, stage } in messages {
             outbound.last_seq = outbound.last_seq.max(seq);
-            let place = Place::stub(seq, qos, size, expires_at);
+            let place = Entry::stub(seq, qos, size, expires_at);
             match stage {
                 Stage::Queued => outbound.queue.push(place, Queue::rank("", &unranked), &unranked),
-                Stage::Sent(id) => outbound.fly(InFlight::new(id, false, place)),
-                Stage::Released(id) => outbound.fly(InFlight::new(id, true, place)),
+                Stage::Sent(id) => outbound.push_in_flight(InFlight::new(id, false, place)),
+                Stage::Released(id) => outbound.push_in_flight(InFlight::new(id, true, place)),
             }
         }
         outbound
     }
 
-    pub(super) fn fly(&mut self, in_flight: InFlight) {
+    pub(super) fn push_in_flight(&mut self, in_flight: InFlight) {
         self.last_id = in_flight.id.get(); // approximately the last identifier
         self.in_flight.push(in_flight);
     }
 
     /// All messages without a PUBREC, those in flight first.
-    pub(super) fn places_mut(&mut self) -> impl Iterator<Item = &mut Place> {
-        let in_flight = self.in_flight.iter_mut().filter(|one| !one.is_released).map(|one| &mut one.place);
+    pub(super) fn entries_mut(&mut self) -> impl Iterator<Item = &mut Entry> {
+        let in_flight = self.in_flight.iter_mut().filter(|one| !one.is_released).map(|one| &mut one.entry);
         in_flight.chain(self.queue.iter_mut())
     }
 
     /// Makes the messages up to `last_seq` expire earlier, because they are older than assumed.
     pub(super) fn age(&mut self, millis: u64, last_seq: u64) {
-        self.places_mut().filter(|place| place.seq <= last_seq).for_each(|place| place.age(millis));
+        self.entries_mut().filter(|place| place.seq <= last_seq).for_each(|place| place.age(millis));
     }
 
     pub(super) fn hold_bodies(&mut self) {
@@ -48,19 +48,19 @@ impl Outbound {
     }
 
     pub(super) fn missing(&self) -> impl Iterator<Item = u64> {
-        let in_flight = self.in_flight.iter().filter(|one| one.lacks_body()).map(|one| one.place.seq);
+        let in_flight = self.in_flight.iter().filter(|one| one.is_body_missing()).map(|one| one.entry.seq);
         in_flight.chain(self.queue.iter().filter(|place| place.body.is_none()).map(|place| place.seq))
     }
 
     /// The first message without a body after a sequence number.
     pub(super) fn missing_after(&self, after: u64) -> Option<u64> {
-        let in_flight = self.in_flight.iter().filter(|one| one.lacks_body() && one.place.seq > after);
-        in_flight.map(|one| one.place.seq).chain(self.queue.first_without_body(after)).min()
+        let in_flight = self.in_flight.iter().filter(|one| one.is_body_missing() && one.entry.seq > after);
+        in_flight.map(|one| one.entry.seq).chain(self.queue.first_without_body(after)).min()
     }
 
     pub(super) fn load(&mut self, seq: u64, delivery: Delivery) {
-        let in_flight = self.in_flight.iter_mut().find(|one| one.place.seq == seq && !one.is_released);
-        let place = in_flight.map_or_else(|| self.queue.find(seq), |one| Some(&mut one.place));
+        let in_flight = self.in_flight.iter_mut().find(|one| one.entry.seq == seq && !one.is_released);
+        let place = in_flight.map_or_else(|| self.queue.find(seq), |one| Some(&mut one.entry));
         if let Some(place) = place {
             place.load(delivery);
         }
@@ -72,15 +72,15 @@ impl Outbound {
         // Some bodies are only in the store, under their current numbers. Those messages and earlier ones do not move.
         let fixed = self.queue.iter().filter(|place| place.body.is_none()).map(|place| place.seq).max();
         let after = after.max(fixed.unwrap_or_default());
-        let identity = |place: &Place| place.body.as_ref().map(Delivery::copy_id).filter(|(id, _)| id.sequence != 0);
+        let identity = |place: &Entry| place.body.as_ref().map(Delivery::copy_id).filter(|(id, _)| id.sequence != 0);
         let queued = self.queue.iter().filter(|place| place.seq <= after);
-        let earlier = self.in_flight.iter().map(|one| &one.place).chain(queued);
+        let earlier = self.in_flight.iter().map(|one| &one.entry).chain(queued);
         let mut known: BTreeSet<CopyId> = earlier.filter_map(identity).collect();
         let mut late = self.queue.extract(|place| place.seq > after);
         late.sort_by_key(|place| place.seq);
         late.retain(|place| {
             let is_news = identity(place).is_none_or(|id| known.insert(id));
-            if !is_news && place.is_kept() {
+            if !is_news && place.is_stored() {
                 out.changes.push(super::Change::Gone { seq: place.seq });
             }
             is_news
@@ -88,17 +88,17 @@ impl Outbound {
         let numbers: Vec<u64> = late.iter().map(|place| place.seq).collect();
         let ranks: BTreeMap<CopyId, usize> = model.iter().copied().zip(0..model.len()).rev().collect();
         late.sort_by_key(|place| identity(place).and_then(|id| ranks.get(&id).copied()).unwrap_or(usize::MAX));
-        let order = |place: &Place| identity(place).map_or_else(MessageId::default, |(id, _)| id);
+        let order = |place: &Entry| identity(place).map_or_else(MessageId::default, |(id, _)| id);
         let mut last: BTreeMap<(u64, u16), u64> = BTreeMap::new();
         let is_in_order = late.iter().map(order).all(|id| {
             let last = last.entry((id.origin, id.worker)).or_default();
             std::mem::replace(last, id.sequence) <= id.sequence
         });
         if !is_in_order {
-            late = in_order(late, order);
+            late = sort_per_origin(late, order);
         }
         let unmoved = late.iter().zip(numbers).take_while(|(place, number)| place.seq == *number).count();
-        for place in late.iter_mut().skip(unmoved).filter(|place| place.is_kept()) {
+        for place in late.iter_mut().skip(unmoved).filter(|place| place.is_stored()) {
             out.changes.push(super::Change::Gone { seq: place.seq });
             self.last_seq += 1;
             place.seq = self.last_seq;
@@ -119,8 +119,8 @@ impl Outbound {
             return 0; // nearly always: the scans below read the whole queue
         }
         let lost: Vec<u64> = self.missing().filter(|seq| names.contains(seq)).collect();
-        let is_lost = |place: &Place| place.body.is_none() && names.contains(&place.seq);
-        self.in_flight.retain(|one| one.is_released || !is_lost(&one.place));
+        let is_lost = |place: &Entry| place.body.is_none() && names.contains(&place.seq);
+        self.in_flight.retain(|one| one.is_released || !is_lost(&one.entry));
         drop(self.queue.extract(is_lost));
         out.changes.extend(lost.iter().map(|seq| super::Change::Gone { seq: *seq }));
         lost.len()
@@ -131,10 +131,10 @@ impl Outbound {
 ///
 /// All others keep their relative order. A publisher that changed nodes has messages with two origins, and only their
 /// positions keep these in order.
-fn in_order(late: Vec<Place>, order: impl Fn(&Place) -> MessageId) -> Vec<Place> {
+fn sort_per_origin(late: Vec<Entry>, order: impl Fn(&Entry) -> MessageId) -> Vec<Entry> {
     // For each worker, maps a sequence number to the position that its message stays with.
     let mut of_worker: BTreeMap<(u64, u16), BTreeMap<u64, usize>> = BTreeMap::new();
-    let key = |(at, place): (usize, Place)| {
+    let key = |(at, place): (usize, Entry)| {
         let id = order(&place);
         let known = of_worker.entry((id.origin, id.worker)).or_default();
         let anchor = known.range((Excluded(id.sequence), Unbounded)).next().map_or(at, |(_, anchor)| *anchor);
@@ -155,7 +155,7 @@ mod tests {
     use crate::{Message, Qos, Time};
 
     fn queued(messages: &[(u64, u64, u64)]) -> Outbound {
-        let mut outbound = Outbound { is_kept: true, ..Outbound::default() };
+        let mut outbound = Outbound { is_stored: true, ..Outbound::default() };
         for &(seq, origin, sequence) in messages {
             let mut message = Message::new("t", &[], b"x");
             message.id = MessageId { origin, worker: 0, sequence };
@@ -164,7 +164,7 @@ mod tests {
             let delivery =
                 Delivery { message, qos: Qos::AtLeastOnce, retain: false, subscription_ids: ids, shared: None };
             outbound.queue.push(
-                Place::new(seq, delivery),
+                Entry::new(seq, delivery),
                 Queue::rank("t", &Priorities::default()),
                 &Priorities::default(),
             );
@@ -177,7 +177,7 @@ mod tests {
     fn arranged(messages: &[(u64, u64, u64)]) -> (Vec<(u64, u64)>, Vec<String>) {
         let (mut outbound, mut out) = (queued(messages), Outputs::default());
         outbound.arrange(1, &[], &Priorities::default(), &mut out);
-        let sequence = |place: &Place| place.body.as_ref().map_or(0, |body| body.message.id.sequence);
+        let sequence = |place: &Entry| place.body.as_ref().map_or(0, |body| body.message.id.sequence);
         let queue = outbound.queue.iter().map(|place| (place.seq, sequence(place))).collect();
         let change = |change: super::super::Change| match change {
             super::super::Change::Gone { seq } => format!("gone {seq}"),
@@ -191,7 +191,7 @@ mod tests {
     fn expiry_ignores_the_wall_clock() {
         let (now, end) = (Time(1_000), Time(3_600_000));
         let waiting =
-            KeptMessage { seq: 1, qos: Qos::AtLeastOnce, size: 1, expires_at: Some(end), stage: Stage::Queued };
+            MessageMeta { seq: 1, qos: Qos::AtLeastOnce, size: 1, expires_at: Some(end), stage: Stage::Queued };
         let mut outbound = Outbound::restore(1, [waiting]);
         let mut message = Message::new("t", &[], b"x");
         message.expires_at = Some(now); // as read with a clock that was set forward by an hour
@@ -202,20 +202,20 @@ mod tests {
     }
 
     #[test]
-    fn what_came_in_order_stays_as_it_is() {
+    fn ordered_messages_are_unchanged() {
         let (queue, changes) = arranged(&[(1, 7, 9), (2, 7, 1), (3, 8, 5), (4, 7, 2)]);
         assert_eq!(queue, [(1, 9), (2, 1), (3, 5), (4, 2)], "and what was there before it came is nobody's business");
         assert!(changes.is_empty(), "{changes:?}");
     }
 
     #[test]
-    fn a_second_copy_goes() {
+    fn duplicates_are_removed() {
         let (queue, changes) = arranged(&[(1, 7, 1), (2, 7, 1), (3, 7, 2), (4, 7, 2)]);
         assert_eq!((queue, changes), (vec![(1, 1), (3, 2)], vec!["gone 2".to_owned(), "gone 4".to_owned()]));
     }
 
     #[test]
-    fn what_came_out_of_order_is_put_in_order_and_named_anew() {
+    fn unordered_messages_are_sorted_and_renumbered() {
         let (queue, changes) = arranged(&[(1, 7, 1), (2, 7, 3), (3, 7, 2)]);
         assert_eq!(queue, [(1, 1), (4, 2), (5, 3)]);
         assert_eq!(changes, ["gone 3", "queued 4", "gone 2", "queued 5"]);
@@ -228,21 +228,21 @@ mod tests {
         let copy = |origin| outbound.queue.iter().flat_map(|it| &it.body).find(|it| it.message.id.origin == origin);
         let model: Vec<CopyId> = [7, 8].into_iter().filter_map(copy).map(Delivery::copy_id).collect();
         outbound.arrange(0, &model, &Priorities::default(), &mut out);
-        let origin = |place: &Place| (place.seq, place.body.as_ref().map_or(0, |body| body.message.id.origin));
+        let origin = |place: &Entry| (place.seq, place.body.as_ref().map_or(0, |body| body.message.id.origin));
         assert_eq!(outbound.queue.iter().map(origin).collect::<Vec<_>>(), [(4, 7), (5, 8), (6, 9)]);
     }
 
     #[test]
     fn messages_without_a_body_keep_their_numbers() {
         let mut outbound = queued(&[(1, 7, 3), (2, 7, 2), (3, 7, 5), (4, 7, 4)]);
-        outbound.queue.iter_mut().filter(|place| place.seq == 2).for_each(Place::unload);
+        outbound.queue.iter_mut().filter(|place| place.seq == 2).for_each(Entry::unload);
         let mut out = Outputs::default();
         outbound.arrange(0, &[], &Priorities::default(), &mut out);
         assert_eq!(outbound.queue.iter().map(|place| place.seq).collect::<Vec<_>>(), [1, 2, 5, 6]);
     }
 
     #[test]
-    fn what_comes_late_moves_alone() {
+    fn only_late_messages_are_moved() {
         // A late message of one publisher follows three of another, which had continued at another node. All have the
         // same worker.
         let (queue, changes) =
@@ -261,7 +261,7 @@ mod tests {
     }
 
     #[test]
-    fn a_member_s_copy_is_no_second_copy_of_the_session_s_own() {
+    fn shared_delivery_is_not_a_duplicate() {
         let mut outbound = queued(&[(2, 7, 1), (3, 7, 1), (4, 7, 1), (5, 7, 1)]);
         let serials = [None, NonZeroU32::new(4), NonZeroU32::new(5), NonZeroU32::new(4)];
         for (place, serial) in outbound.queue.iter_mut().zip(serials) {
@@ -275,7 +275,7 @@ mod tests {
     }
 
     #[test]
-    fn what_a_publisher_sent_by_another_node_before_stays_before() {
+    fn order_survives_publisher_changing_nodes() {
         // The node with the higher hash dies after its third message. The publisher repeats messages through the other
         // node.
         let (queue, changes) = arranged(&[(1, 9, 1), (2, 9, 3), (3, 9, 2), (4, 7, 1), (5, 7, 2)]);

@@ -5,23 +5,23 @@ mod aliases;
 mod authentication;
 mod capabilities;
 mod connection;
+mod entry;
+mod filter_batch;
 mod inbound;
 mod journal;
-mod keeping;
 mod lazy;
 mod loading;
-mod long;
-mod moving;
+mod migration;
 mod negotiate;
 mod outbound;
 mod outputs;
 mod packets;
-mod place;
+mod persistence;
 mod queue;
 mod queue_bound;
 mod sending;
-mod standing;
 mod state;
+mod subscription_table;
 mod subscriptions;
 mod timeouts;
 mod will;
@@ -40,13 +40,13 @@ use crate::{Message, PacketId, ReasonCode, Time, Version};
 pub use authentication::{Authentication, Verdict};
 pub use capabilities::Capabilities;
 pub use connection::Connection;
+pub use filter_batch::FilterBatch;
 pub use journal::Change;
-pub use keeping::{Kept, KeptMessage, Stage};
-pub use long::Long;
-pub use moving::Moving;
+pub use migration::Moving;
 pub use negotiate::{Negotiated, ServerLimits, negotiate};
 pub use outbound::{CopyId, Delivery};
-pub use outputs::{Closing, Event, Large, Outputs, Tally};
+pub use outputs::{Closing, Event, LargePayload, Outputs, Tally};
+pub use persistence::{MessageMeta, SessionSnapshot, Stage};
 pub use queue::Priorities;
 pub use queue_bound::{QueueLimits, WhenFull};
 pub use subscriptions::{Ended, Granted, Requested};
@@ -153,7 +153,7 @@ impl Session {
         self.expiry = negotiated.session_expiry;
         self.will = negotiated.will.take().map(Box::new);
         self.connection.insert(Box::new(Connection::new(negotiated, now))).gets_publishers = limits.gets_publishers;
-        self.subscriptions.unanswered = 0;
+        self.subscriptions.pending_subacks = 0;
         self.allow_control_characters(limits.forward_control_characters);
         self.inbound.attach();
         self.outbound.restart(&limits.queue.priorities);
@@ -209,23 +209,23 @@ impl Session {
     /// The number of acknowledgements that the client still waits for.
     #[must_use]
     pub fn owed(&self) -> usize {
-        self.inbound.owed()
+        self.inbound.pending_acks()
     }
 
     /// Call this when every subscriber has the message of `token`, or the server refused it with `reason`.
     pub fn routed(&mut self, token: u64, reason: ReasonCode, out: &mut Outputs) {
         let to = self.connection.as_ref().map(|connection| connection.recipient());
-        self.inbound.routed(token, reason, self.outbound.is_kept, to, out);
+        self.inbound.routed(token, reason, self.outbound.is_stored, to, out);
     }
 
     /// Answers a SUBSCRIBE whose subscriptions are now active.
     pub fn suback(&mut self, id: PacketId, codes: &[ReasonCode], out: &mut Outputs) {
         self.allow_control_characters(false);
         if let Some(connection) = &self.connection {
-            let unanswered = &mut self.subscriptions.unanswered;
+            let unanswered = &mut self.subscriptions.pending_subacks;
             *unanswered = unanswered.saturating_sub(1);
             codec::suback(&mut out.wire, connection.recipient(), id, codes);
-            out.promises |= self.outbound.is_kept;
+            out.promises |= self.outbound.is_stored;
         }
     }
 
@@ -256,7 +256,7 @@ impl Session {
     /// than for an offline or slow client.
     pub fn flow(&mut self, is_flowing: bool) {
         if let Some(connection) = &mut self.connection {
-            connection.is_flowing = is_flowing;
+            connection.has_backpressure = is_flowing;
         }
     }
 
@@ -275,17 +275,17 @@ impl Session {
         serial.map_or_else(Vec::new, |serial| self.outbound.reclaim(serial, true, (most, bytes), out))
     }
 
-    /// Whether nothing is queued, in flight, or waiting for an acknowledgement. [`Self::rest`] then has no effect.
+    /// Whether nothing is queued, in flight, or waiting for an acknowledgement. [`Self::free_if_empty`] then has no effect.
     #[must_use]
     pub const fn is_at_rest(&self) -> bool {
-        self.inbound.is_at_rest() && self.outbound.is_at_rest()
+        self.inbound.is_idle() && self.outbound.is_idle()
     }
 
     /// Frees unused memory. Call this from time to time, not at every step, because an active session would allocate it
     /// again.
     pub fn rest(&mut self) {
-        self.inbound.rest();
-        self.outbound.rest();
+        self.inbound.free_if_empty();
+        self.outbound.free_if_empty();
     }
 
     /// Removes a subscription that the caller refused later.

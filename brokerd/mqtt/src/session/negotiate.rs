@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use super::{Capabilities, Will};
-use crate::codec::wire::MAX_VARIABLE;
+use crate::codec::wire::MAX_VARINT;
 use crate::codec::{ConnAck, MAX_PACKET_LEN, Recipient};
 use crate::packet::Connect;
 use crate::{Qos, ReasonCode, Version};
@@ -160,7 +160,7 @@ impl Negotiated {
         // Omitted if only the protocol limits a packet (3.2.2.3.6). Clients accept at most the largest Variable Byte
         // Integer.
         let is_limited = (self.our_max_packet_size as usize) < MAX_PACKET_LEN;
-        ack.maximum_packet_size = is_limited.then_some(self.our_max_packet_size.min(MAX_VARIABLE as u32));
+        ack.maximum_packet_size = is_limited.then_some(self.our_max_packet_size.min(MAX_VARINT as u32));
         ack.topic_alias_maximum = (self.our_alias_maximum != 0).then_some(self.our_alias_maximum);
         let Capabilities { max_qos, retain, wildcards, subscription_ids, shared, exclusive: _ } = self.capabilities;
         ack.maximum_qos = (max_qos != Qos::ExactlyOnce).then_some(max_qos);

@@ -4,12 +4,12 @@
 use std::num::NonZeroU32;
 
 use super::connection::Connection;
+use super::entry::Entry;
 use super::journal::Change;
 use super::lazy::Lazy;
-use super::place::Place;
 use super::queue::Queue;
-use super::queue_bound::{Bound, QueueLimits, WhenFull, gone};
-use super::sending::{release, send};
+use super::queue_bound::{Bound, QueueLimits, WhenFull, record_removal};
+use super::sending::{send, send_pubrel};
 use super::window::{InFlight, Window};
 use super::{Outputs, SessionLimits};
 use crate::codec::{Recipient, Violation};
@@ -61,20 +61,20 @@ pub(super) struct Outbound {
     pub(super) last_id: u16,
     /// How many identifiers after `last_id` are known to be free.
     pub(super) free_ids: u16,
-    pub(super) is_kept: bool,
+    pub(super) is_stored: bool,
     pub(super) last_seq: u64,
     /// Whether an offline client's messages keep their bodies, because the client is about to reconnect.
     pub(super) holds_bodies: bool,
 }
 
 impl Outbound {
-    pub(super) const fn is_at_rest(&self) -> bool {
+    pub(super) const fn is_idle(&self) -> bool {
         self.in_flight.is_none() && self.queue.is_none()
     }
 
-    pub(super) fn rest(&mut self) {
-        self.in_flight.rest();
-        self.queue.rest();
+    pub(super) fn free_if_empty(&mut self) {
+        self.in_flight.free_if_empty();
+        self.queue.free_if_empty();
     }
 
     /// Starts a connection, on which all messages in flight must be sent again.
@@ -84,7 +84,7 @@ impl Outbound {
             in_flight.close_holes();
         }
         if std::mem::take(&mut self.holds_bodies) {
-            self.queue.rank_again(priorities);
+            self.queue.rerank(priorities);
         }
     }
 
@@ -97,10 +97,10 @@ impl Outbound {
     }
 
     /// The count and size of undelivered messages. Excludes those with a PUBREC, of which only the identifier remains.
-    pub(super) fn held(&self) -> (usize, usize) {
+    pub(super) fn undelivered(&self) -> (usize, usize) {
         let needed = self.in_flight.iter().filter(|one| !one.is_released);
         let queued = (self.queue.len(), self.queue.bytes());
-        let (count, size) = needed.fold(queued, |(count, size), one| (count + 1, size + one.place.size));
+        let (count, size) = needed.fold(queued, |(count, size), one| (count + 1, size + one.entry.size));
         (count, size.saturating_sub(count * Message::OVERHEAD))
     }
 
@@ -126,24 +126,24 @@ impl Outbound {
             self.enqueue(delivery.clone(), &limits.queue, bound, self.holds_bodies, now, out);
             return;
         };
-        let is_free = !self.has_backlog() && out.has_room(limits.write_buffer) && !connection.is_on_hold;
+        let is_free = !self.has_backlog() && out.has_capacity(limits.write_buffer) && !connection.is_on_hold;
         if is_free && delivery.qos == Qos::AtMostOnce {
-            send_living(delivery, None, connection, now, out);
+            send_unexpired(delivery, None, connection, now, out);
         } else if is_free && self.in_flight.len() < usize::from(connection.window) {
-            let place = self.place(delivery.clone());
+            let place = self.new_entry(delivery.clone());
             self.send_new(place, true, connection, now, out);
         } else if delivery.qos == Qos::AtMostOnce && !limits.queue.slow_qos0 && !connection.is_on_hold {
             out.tally.qos0_away += 1;
         } else {
-            let bound = limits.queue.bound(connection.is_flowing, delivery.published_qos());
+            let bound = limits.queue.bound(connection.has_backpressure, delivery.published_qos());
             self.enqueue(delivery.clone(), &limits.queue, bound, true, now, out);
         }
     }
 
     /// Assigns a sequence number if the session is stored.
-    fn place(&mut self, delivery: Delivery) -> Place {
-        self.last_seq += u64::from(self.is_kept);
-        Place::new(if self.is_kept { self.last_seq } else { 0 }, delivery)
+    fn new_entry(&mut self, delivery: Delivery) -> Entry {
+        self.last_seq += u64::from(self.is_stored);
+        Entry::new(if self.is_stored { self.last_seq } else { 0 }, delivery)
     }
 
     fn enqueue(
@@ -162,8 +162,8 @@ impl Outbound {
             return;
         }
         let rank = Queue::rank(delivery.message.topic(), &limits.priorities);
-        let mut place = self.place(delivery);
-        if let Some(delivery) = place.body.clone().filter(|_| place.is_kept()) {
+        let mut place = self.new_entry(delivery);
+        if let Some(delivery) = place.body.clone().filter(|_| place.is_stored()) {
             out.changes.push(Change::Queued { seq: place.seq, delivery, id: None });
         }
         if !is_held {
@@ -185,9 +185,9 @@ impl Outbound {
         (most, bytes): (usize, usize),
         out: &mut Outputs,
     ) -> Vec<SharedMessage> {
-        let is_its = |place: &Place| place.body.as_ref().is_some_and(|body| body.shared == Some(serial));
+        let is_its = |place: &Entry| place.body.as_ref().is_some_and(|body| body.shared == Some(serial));
         let (mut count, mut size) = (0, 0);
-        let mut takes = |place: &Place| {
+        let mut takes = |place: &Entry| {
             let is_taken = count < most && size < bytes && is_its(place);
             if is_taken {
                 (count, size) = (count + 1, size + place.size);
@@ -198,12 +198,12 @@ impl Outbound {
         if in_flight {
             let (mut at, sent) = (0, usize::from(self.sent));
             self.in_flight.retain(|one| {
-                let is_taken = one.place.qos == Qos::AtLeastOnce && !one.is_released && takes(&one.place);
-                let mine = one.place.body.as_ref().filter(|_| is_taken).cloned();
+                let is_taken = one.entry.qos == Qos::AtLeastOnce && !one.is_released && takes(&one.entry);
+                let mine = one.entry.body.as_ref().filter(|_| is_taken).cloned();
                 self.sent -= u16::from(mine.is_some() && at < sent);
                 at += 1;
                 if mine.is_some() {
-                    gone(&one.place, &mut out.changes);
+                    record_removal(&one.entry, &mut out.changes);
                 }
                 let stays = mine.is_none();
                 reclaimed.extend(mine.map(|delivery| delivery.message));
@@ -214,7 +214,7 @@ impl Outbound {
             return reclaimed;
         }
         for place in self.queue.extract_in_order(takes) {
-            gone(&place, &mut out.changes);
+            record_removal(&place, &mut out.changes);
             reclaimed.extend(place.body.map(|delivery| delivery.message));
         }
         reclaimed
@@ -223,18 +223,18 @@ impl Outbound {
     /// Sends messages in flight again, then queued ones, as far as window and write buffer allow.
     pub(super) fn pump(&mut self, connection: &mut Connection, limits: &SessionLimits, now: Time, out: &mut Outputs) {
         let window = usize::from(connection.window);
-        while out.has_room(limits.write_buffer) && !connection.is_on_hold {
+        while out.has_capacity(limits.write_buffer) && !connection.is_on_hold {
             // The window has no holes while messages must be sent again.
             if usize::from(self.sent) < self.in_flight.len()
                 && let Some(again) = self.in_flight.get(usize::from(self.sent))
             {
-                if self.sent >= connection.window || again.lacks_body() {
+                if self.sent >= connection.window || again.is_body_missing() {
                     return;
                 }
                 if resend(again, connection, now, out) {
                     self.sent += 1;
                 } else if let Some(unfit) = self.in_flight.remove(usize::from(self.sent)) {
-                    gone(&unfit, &mut out.changes); // too large for the client now, so it counts as acknowledged
+                    record_removal(&unfit, &mut out.changes); // too large for the client now, so it counts as acknowledged
                 }
                 continue;
             }
@@ -251,19 +251,19 @@ impl Outbound {
 
     /// Sends a message for the first time. With `is_new`, the store does not have the message yet, and receives it as
     /// one in flight.
-    fn send_new(&mut self, place: Place, is_new: bool, connection: &mut Connection, now: Time, out: &mut Outputs) {
+    fn send_new(&mut self, place: Entry, is_new: bool, connection: &mut Connection, now: Time, out: &mut Outputs) {
         let Some(delivery) = &place.body else { return };
         let id = if place.qos == Qos::AtMostOnce { None } else { Some(self.next_id()) };
-        if !send_living(delivery, id, connection, now, out) {
+        if !send_unexpired(delivery, id, connection, now, out) {
             if !is_new {
-                gone(&place, &mut out.changes);
+                record_removal(&place, &mut out.changes);
             }
             return;
         }
         let Some(id) = id else { return };
         self.last_id = id.get();
         self.free_ids -= 1;
-        if place.is_kept() {
+        if place.is_stored() {
             let seq = place.seq;
             let queued = || Change::Queued { seq, delivery: delivery.clone(), id: Some(id) };
             out.changes.push(if is_new { queued() } else { Change::Sent { seq, id } });
@@ -277,19 +277,19 @@ impl Outbound {
     /// number of identifiers.
     fn next_id(&mut self) -> PacketId {
         while self.free_ids == 0 {
-            let next = following(self.last_id);
+            let next = id_after(self.last_id);
             let taken = self.in_flight.iter().map(|in_flight| distance(next.get(), in_flight.id.get()));
             self.free_ids = taken.min().unwrap_or(u16::MAX);
             if self.free_ids == 0 {
                 self.last_id = next.get();
             }
         }
-        following(self.last_id)
+        id_after(self.last_id)
     }
 
     /// Handles PUBACK, PUBREC or PUBCOMP from the client. An acknowledgement of the wrong type ends the connection. If
     /// it were ignored, the message would occupy the window forever.
-    pub(super) fn acknowledged(
+    pub(super) fn handle_ack(
         &mut self,
         kind: AckKind,
         id: PacketId,
@@ -301,18 +301,18 @@ impl Outbound {
         // connection.
         let at = self.in_flight.find(id);
         let found = at.and_then(|at| Some((at, self.in_flight.get(at)?)));
-        let stage = found.map(|(at, one)| (at, one.place.qos, one.is_released));
+        let stage = found.map(|(at, one)| (at, one.entry.qos, one.is_released));
         match (kind, stage) {
             (AckKind::PubAck, Some((at, Qos::AtLeastOnce, false))) => self.finish(at, out),
             // PUBREC >= 0x80 ends the exchange without PUBREL (5.0 section 4.3.3).
             (AckKind::PubRec, Some((at, Qos::ExactlyOnce, false))) if reason.is_error() => self.finish(at, out),
             (AckKind::PubRec, Some((at, Qos::ExactlyOnce, was_released))) => {
-                let Some(one) = self.in_flight.at(at) else { return Ok(()) };
-                (one.is_released, one.place.body) = (true, None);
-                if one.place.is_kept() && !was_released {
-                    out.changes.push(Change::Released { seq: one.place.seq, id });
+                let Some(one) = self.in_flight.get_mut(at) else { return Ok(()) };
+                (one.is_released, one.entry.body) = (true, None);
+                if one.entry.is_stored() && !was_released {
+                    out.changes.push(Change::Released { seq: one.entry.seq, id });
                 }
-                release(id, ReasonCode::Success, to, out);
+                send_pubrel(id, ReasonCode::Success, to, out);
             }
             (AckKind::PubComp, Some((at, _, true))) => self.finish(at, out),
             (_, Some(_)) => {
@@ -323,7 +323,7 @@ impl Outbound {
             (_, None) => {
                 out.tally.acks_missed[kind as usize] += 1;
                 if kind == AckKind::PubRec && !reason.is_error() {
-                    release(id, ReasonCode::PacketIdentifierNotFound, to, out);
+                    send_pubrel(id, ReasonCode::PacketIdentifierNotFound, to, out);
                 }
             }
         }
@@ -334,16 +334,16 @@ impl Outbound {
         // Positions matter while some messages must still be sent again.
         let is_all_sent = usize::from(self.sent) == self.in_flight.len();
         self.sent -= u16::from(is_all_sent || at < usize::from(self.sent));
-        let done = if is_all_sent { self.in_flight.end(at) } else { self.in_flight.remove(at) };
+        let done = if is_all_sent { self.in_flight.take(at) } else { self.in_flight.remove(at) };
         if let Some(place) = done {
-            gone(&place, &mut out.changes);
+            record_removal(&place, &mut out.changes);
         }
         out.tally.acked += 1;
     }
 }
 
 /// Sends a message for the first time, unless it has expired [MQTT-3.3.2-5]. Returns whether it was sent.
-fn send_living(
+fn send_unexpired(
     delivery: &Delivery,
     id: Option<PacketId>,
     connection: &mut Connection,
@@ -356,7 +356,7 @@ fn send_living(
 }
 
 /// The identifier after `id`, skipping 0.
-fn following(id: u16) -> PacketId {
+fn id_after(id: u16) -> PacketId {
     PacketId::new(id.wrapping_add(1)).unwrap_or(PacketId::MIN)
 }
 
@@ -368,9 +368,9 @@ const fn distance(from: u16, to: u16) -> u16 {
 /// Returns false if the message no longer fits the client's limits.
 fn resend(in_flight: &InFlight, connection: &mut Connection, now: Time, out: &mut Outputs) -> bool {
     if in_flight.is_released {
-        release(in_flight.id, ReasonCode::Success, connection.recipient(), out);
+        send_pubrel(in_flight.id, ReasonCode::Success, connection.recipient(), out);
         return true;
     }
-    let body = in_flight.place.body.as_ref();
+    let body = in_flight.entry.body.as_ref();
     body.is_some_and(|delivery| send(delivery, Some(in_flight.id), true, connection, now, out))
 }

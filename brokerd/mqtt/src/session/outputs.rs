@@ -1,6 +1,6 @@
 //! The results of a session's step: bytes for the client, events for the caller, and counters.
 
-use super::{Change, Granted, Long, Requested};
+use super::{Change, FilterBatch, Granted, Requested};
 use crate::codec::Violation;
 use crate::message::SharedMessage;
 use crate::pool::Pool;
@@ -15,11 +15,11 @@ pub enum Event {
     /// Activate these subscriptions, then call [`super::Session::suback`].
     Subscribe(PacketId, Vec<Requested>),
     /// Like `Subscribe`, but with too many filters for one step: see [`super::Session::request_some`].
-    SubscribeLong(Box<Long>),
+    SubscribeLong(Box<FilterBatch>),
     /// Remove these subscriptions from the index. The write buffer already contains UNSUBACK.
     Unsubscribe(Vec<Granted>),
     /// Like `Unsubscribe`, but with too many filters for one step: see [`super::Session::unsubscribe_some`].
-    UnsubscribeLong(Box<Long>),
+    UnsubscribeLong(Box<FilterBatch>),
     /// Pass this data to the authentication mechanism, then call [`super::Session::authenticated`].
     Authenticate {
         /// Whether a re-authentication begins, which needs a new exchange.
@@ -50,7 +50,7 @@ pub enum Closing {
 
 /// A large payload that is not copied into the write buffer.
 #[derive(Debug)]
-pub struct Large {
+pub struct LargePayload {
     /// The message with the payload.
     pub message: SharedMessage,
     /// The position of the payload in the write buffer.
@@ -65,7 +65,7 @@ pub struct Outputs {
     /// Bytes for the client. Steps append to them.
     pub wire: Vec<u8>,
     /// A payload to insert into `wire`. No further PUBLISH is written before it was sent.
-    pub large: Option<Box<Large>>,
+    pub large: Option<Box<LargePayload>>,
     /// Requests to the caller.
     pub events: Vec<Event>,
     /// Changes to store for a durable session.
@@ -86,7 +86,7 @@ pub struct Outputs {
 
 impl Outputs {
     #[must_use]
-    pub(super) const fn has_room(&self, write_buffer: usize) -> bool {
+    pub(super) const fn has_capacity(&self, write_buffer: usize) -> bool {
         self.wire.len() < write_buffer && self.large.is_none()
     }
 }

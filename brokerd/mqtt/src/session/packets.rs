@@ -1,6 +1,6 @@
 //! Applies the client's packets to its session. Never reads from or writes to a socket.
 
-use super::long::{Long, SHORT};
+use super::filter_batch::{FilterBatch, MAX_FILTERS_AT_ONCE};
 use super::{Closing, Event, Outputs, Session, SessionLimits};
 use crate::codec::{self, Recipient, Violation};
 use crate::packet::{Ack, AckKind, Disconnect, Packet, Subscription, Unsubscribe};
@@ -18,29 +18,29 @@ impl Session {
             }
             Packet::Ack(ack) => {
                 let to = connection.recipient();
-                self.ack(&ack, to, limits, now, out)
+                self.handle_ack(&ack, to, limits, now, out)
             }
             Packet::Subscribe(subscribe) => {
                 let count = subscribe.filters().count();
-                check_answer(connection.recipient(), count).map(|()| {
-                    self.subscriptions.unanswered = self.subscriptions.unanswered.saturating_add(1);
+                check_ack_size(connection.recipient(), count).map(|()| {
+                    self.subscriptions.pending_subacks = self.subscriptions.pending_subacks.saturating_add(1);
                     let id = subscribe.subscription_id;
                     // Exclusive filters of one packet must be claimed together.
-                    if count > SHORT && !limits.capabilities.exclusive {
-                        let long = Long::new(subscribe.packet_id, id, subscribe.filters);
+                    if count > MAX_FILTERS_AT_ONCE && !limits.capabilities.exclusive {
+                        let long = FilterBatch::new(subscribe.packet_id, id, subscribe.filters);
                         return out.events.push(Event::SubscribeLong(long));
                     }
                     let is_bridge = connection.is_bridge;
-                    let filters = subscribe.filters().map(|one| if is_bridge { of_bridge(one) } else { one });
+                    let filters = subscribe.filters().map(|one| if is_bridge { with_bridge_options(one) } else { one });
                     let requested = self.subscriptions.request(filters, id.unwrap_or(0), limits);
                     out.events.push(Event::Subscribe(subscribe.packet_id, requested));
                 })
             }
             Packet::Unsubscribe(unsubscribe) => {
                 let (to, count) = (connection.recipient(), unsubscribe.filters().count());
-                check_answer(to, count).map(|()| {
-                    if count > SHORT {
-                        let long = Long::new(unsubscribe.packet_id, None, unsubscribe.filters);
+                check_ack_size(to, count).map(|()| {
+                    if count > MAX_FILTERS_AT_ONCE {
+                        let long = FilterBatch::new(unsubscribe.packet_id, None, unsubscribe.filters);
                         return out.events.push(Event::UnsubscribeLong(long));
                     }
                     self.unsubscribe(&unsubscribe, to, out);
@@ -52,14 +52,14 @@ impl Session {
             }
             Packet::Disconnect(disconnect) => self.disconnect(&disconnect, out),
             Packet::Connect(_) => Err(Violation::SecondConnect),
-            Packet::Auth(auth) => self.auth(&auth, limits, now, out),
+            Packet::Auth(auth) => self.handle_auth(&auth, limits, now, out),
         };
         if let Err(violation) = handled {
             out.events.push(Event::Close(Closing::Violation(violation)));
         }
     }
 
-    fn ack(
+    fn handle_ack(
         &mut self,
         ack: &Ack<'_>,
         to: Recipient,
@@ -69,9 +69,9 @@ impl Session {
     ) -> Result<(), Violation> {
         let Ack { kind, packet_id: id, reason, .. } = *ack;
         if kind == AckKind::PubRel {
-            return self.inbound.release(id, self.outbound.is_kept, to, out);
+            return self.inbound.release(id, self.outbound.is_stored, to, out);
         }
-        self.outbound.acknowledged(kind, id, reason, to, out)?;
+        self.outbound.handle_ack(kind, id, reason, to, out)?;
         self.pump(limits, now, out);
         Ok(())
     }
@@ -79,9 +79,9 @@ impl Session {
     fn unsubscribe(&mut self, unsubscribe: &Unsubscribe<'_>, to: Recipient, out: &mut Outputs) {
         let mut gone = Vec::new();
         let codes: Vec<ReasonCode> =
-            unsubscribe.filters().map(|filter| self.subscriptions.end_one(filter, &mut gone)).collect();
+            unsubscribe.filters().map(|filter| self.subscriptions.unsubscribe_one(filter, &mut gone)).collect();
         codec::unsuback(&mut out.wire, to, unsubscribe.packet_id, &codes);
-        out.promises |= self.outbound.is_kept;
+        out.promises |= self.outbound.is_stored;
         if !gone.is_empty() {
             out.events.push(Event::Unsubscribe(gone));
         }
@@ -103,7 +103,7 @@ impl Session {
 
 /// Gives a 3.x bridge the options that 5.0 has for bridges. Without them, two brokers would send each other the same
 /// message forever. A shared subscription must not have No Local [MQTT-3.8.3-4].
-pub(super) fn of_bridge(mut subscription: Subscription<'_>) -> Subscription<'_> {
+pub(super) fn with_bridge_options(mut subscription: Subscription<'_>) -> Subscription<'_> {
     subscription.options.no_local = topic::parse_share_or_queue(subscription.filter).is_none();
     subscription.options.retain_as_published = true;
     subscription
@@ -111,6 +111,6 @@ pub(super) fn of_bridge(mut subscription: Subscription<'_>) -> Subscription<'_> 
 
 /// SUBACK and UNSUBACK are mandatory [MQTT-3.8.4-1, 3.10.4-4], but must not exceed the client's limit [MQTT-3.1.2-24].
 /// A request whose response would be too large fails with 0x95, before it has any effect.
-const fn check_answer(to: Recipient, codes: usize) -> Result<(), Violation> {
+const fn check_ack_size(to: Recipient, codes: usize) -> Result<(), Violation> {
     if codec::codes_fit(to, codes) { Ok(()) } else { Err(Violation::AnswerTooLarge) }
 }

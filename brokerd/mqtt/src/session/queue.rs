@@ -3,8 +3,8 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
+use super::entry::Entry;
 use super::lazy::Empty;
-use super::place::Place;
 use crate::{Time, topic};
 
 /// The rules that let some messages leave a queue before others.
@@ -25,7 +25,7 @@ impl Priorities {
         Self { rules, others_first }
     }
 
-    fn of(&self, name: &str) -> Option<u8> {
+    fn for_topic(&self, name: &str) -> Option<u8> {
         self.rules.iter().find(|(filter, _)| topic::matches(filter, name)).map(|(_, priority)| *priority)
     }
 }
@@ -34,19 +34,19 @@ impl Priorities {
 #[derive(Debug, Default)]
 pub(super) struct Queue {
     /// Messages without a rule.
-    others: VecDeque<Place>,
+    unranked: VecDeque<Entry>,
     /// Messages with a priority, if any.
     ranked: Option<Box<Ranked>>,
     bytes: usize,
     /// No message is larger than this.
-    ceiling: usize,
+    max_size: usize,
     /// Whether a message has exactly that size.
-    is_ceiling_exact: bool,
+    is_max_exact: bool,
 }
 
 impl Empty for Queue {
     const EMPTY: &'static Self =
-        &Self { others: VecDeque::new(), ranked: None, bytes: 0, ceiling: 0, is_ceiling_exact: false };
+        &Self { unranked: VecDeque::new(), ranked: None, bytes: 0, max_size: 0, is_max_exact: false };
 
     fn is_empty(&self) -> bool {
         self.is_empty()
@@ -56,7 +56,7 @@ impl Empty for Queue {
 #[derive(Debug, Default)]
 struct Ranked {
     /// No list is empty.
-    lists: BTreeMap<u8, VecDeque<Place>>,
+    lists: BTreeMap<u8, VecDeque<Entry>>,
     len: usize,
     others_first: bool,
 }
@@ -66,11 +66,11 @@ pub(super) struct Rank(Option<u8>);
 
 impl Queue {
     pub(super) fn len(&self) -> usize {
-        self.others.len() + self.ranked.as_ref().map_or(0, |ranked| ranked.len)
+        self.unranked.len() + self.ranked.as_ref().map_or(0, |ranked| ranked.len)
     }
 
     pub(super) fn is_empty(&self) -> bool {
-        self.others.is_empty() && self.ranked.is_none()
+        self.unranked.is_empty() && self.ranked.is_none()
     }
 
     pub(super) const fn bytes(&self) -> usize {
@@ -79,26 +79,26 @@ impl Queue {
 
     /// Whether a message has at least this size. A full queue asks this for every message that it drops, so the answer
     /// rarely needs a search.
-    pub(super) fn has_one_of_at_least(&mut self, size: usize) -> bool {
-        if self.ceiling >= size && !self.is_ceiling_exact {
-            self.ceiling = self.iter().map(|place| place.size).max().unwrap_or(0);
-            self.is_ceiling_exact = true;
+    pub(super) fn has_size_at_least(&mut self, size: usize) -> bool {
+        if self.max_size >= size && !self.is_max_exact {
+            self.max_size = self.iter().map(|place| place.size).max().unwrap_or(0);
+            self.is_max_exact = true;
         }
-        self.ceiling >= size
+        self.max_size >= size
     }
 
     pub(super) fn rank(topic: &str, priorities: &Priorities) -> Rank {
         let has_rules = !priorities.rules.is_empty();
-        Rank(has_rules.then(|| priorities.of(topic)).flatten())
+        Rank(has_rules.then(|| priorities.for_topic(topic)).flatten())
     }
 
-    pub(super) fn push(&mut self, place: Place, rank: Rank, priorities: &Priorities) {
+    pub(super) fn push(&mut self, place: Entry, rank: Rank, priorities: &Priorities) {
         self.bytes += place.size;
-        if place.size >= self.ceiling {
-            (self.ceiling, self.is_ceiling_exact) = (place.size, true);
+        if place.size >= self.max_size {
+            (self.max_size, self.is_max_exact) = (place.size, true);
         }
         let Some(priority) = rank.0 else {
-            return self.others.push_back(place);
+            return self.unranked.push_back(place);
         };
         let ranked = self.ranked.get_or_insert_default();
         ranked.others_first = priorities.others_first;
@@ -106,33 +106,33 @@ impl Queue {
         ranked.lists.entry(priority).or_default().push_back(place);
     }
 
-    pub(super) fn front(&self) -> Option<&Place> {
-        match self.first()? {
-            Rank(None) => self.others.front(),
+    pub(super) fn front(&self) -> Option<&Entry> {
+        match self.first_rank()? {
+            Rank(None) => self.unranked.front(),
             Rank(Some(priority)) => self.ranked.as_ref()?.lists.get(&priority)?.front(),
         }
     }
 
-    pub(super) fn pop(&mut self) -> Option<Place> {
-        self.pop_from(self.first()?)
+    pub(super) fn pop(&mut self) -> Option<Entry> {
+        self.pop_from(self.first_rank()?)
     }
 
     /// Removes the oldest message of the lowest priority. Returns `None` if a new message of `rank` has an even lower
     /// one.
-    pub(super) fn make_way(&mut self, rank: Rank, priorities: &Priorities) -> Option<Place> {
+    pub(super) fn evict(&mut self, rank: Rank, priorities: &Priorities) -> Option<Entry> {
         let order = |rank: Rank| match rank.0 {
             Some(priority) => u16::from(priority),
             None if priorities.others_first => u16::MAX,
             None => 0,
         };
-        let last = self.last()?;
+        let last = self.last_rank()?;
         (order(last) <= order(rank)).then(|| self.pop_from(last)).flatten()
     }
 
     /// Removes an expired message from the front of a list, because no client will receive it.
-    pub(super) fn pop_expired(&mut self, now: Time) -> Option<Place> {
-        let is_expired = |list: &VecDeque<Place>| list.front().is_some_and(|oldest| oldest.is_expired(now));
-        if is_expired(&self.others) {
+    pub(super) fn pop_expired(&mut self, now: Time) -> Option<Entry> {
+        let is_expired = |list: &VecDeque<Entry>| list.front().is_some_and(|oldest| oldest.is_expired(now));
+        if is_expired(&self.unranked) {
             return self.pop_from(Rank(None));
         }
         let expired = self.ranked.as_ref()?.lists.iter().find(|(_, list)| is_expired(list)).map(|(at, _)| *at)?;
@@ -140,12 +140,12 @@ impl Queue {
     }
 
     /// Removes all selected messages, and returns them in sending order.
-    pub(super) fn extract(&mut self, is_taken: impl Fn(&Place) -> bool) -> Vec<Place> {
+    pub(super) fn extract(&mut self, is_taken: impl Fn(&Entry) -> bool) -> Vec<Entry> {
         if self.iter().any(&is_taken) { self.extract_in_order(is_taken) } else { Vec::new() }
     }
 
     /// Like [`Self::extract`], but calls the predicate once for each message, in sending order.
-    pub(super) fn extract_in_order(&mut self, mut is_taken: impl FnMut(&Place) -> bool) -> Vec<Place> {
+    pub(super) fn extract_in_order(&mut self, mut is_taken: impl FnMut(&Entry) -> bool) -> Vec<Entry> {
         let mut taken = Vec::new();
         for list in self.lists() {
             for place in std::mem::take(list) {
@@ -160,23 +160,23 @@ impl Queue {
             ranked.len = ranked.lists.values().map(VecDeque::len).sum();
         }
         self.bytes -= taken.iter().map(|place| place.size).sum::<usize>();
-        self.is_ceiling_exact = false;
-        self.tidy();
+        self.is_max_exact = false;
+        self.free_empty_lists();
         taken
     }
 
-    pub(super) fn iter(&self) -> impl Iterator<Item = &Place> {
-        self.others.iter().chain(self.ranked.iter().flat_map(|ranked| ranked.lists.values().flatten()))
+    pub(super) fn iter(&self) -> impl Iterator<Item = &Entry> {
+        self.unranked.iter().chain(self.ranked.iter().flat_map(|ranked| ranked.lists.values().flatten()))
     }
 
-    pub(super) fn iter_mut(&mut self) -> impl Iterator<Item = &mut Place> {
+    pub(super) fn iter_mut(&mut self) -> impl Iterator<Item = &mut Entry> {
         self.lists().into_iter().flatten()
     }
 
     /// The messages after a sequence number, at most `most` from each list. Each list is sorted by sequence number.
-    pub(super) fn behind(&self, seq: u64, most: usize) -> impl Iterator<Item = &Place> {
+    pub(super) fn after_seq(&self, seq: u64, most: usize) -> impl Iterator<Item = &Entry> {
         let ranked = self.ranked.iter().flat_map(|ranked| ranked.lists.values());
-        std::iter::once(&self.others).chain(ranked).flat_map(move |list| {
+        std::iter::once(&self.unranked).chain(ranked).flat_map(move |list| {
             let from = list.partition_point(|place| place.seq <= seq);
             list.range(from..).take(most)
         })
@@ -185,15 +185,15 @@ impl Queue {
     /// The first message after a sequence number whose body is only in the store.
     pub(super) fn first_without_body(&self, after: u64) -> Option<u64> {
         let ranked = self.ranked.iter().flat_map(|ranked| ranked.lists.values());
-        let first = |list: &VecDeque<Place>| {
+        let first = |list: &VecDeque<Entry>| {
             let from = list.partition_point(|place| place.seq <= after);
             list.range(from..).find(|place| place.body.is_none()).map(|place| place.seq)
         };
-        std::iter::once(&self.others).chain(ranked).filter_map(first).min()
+        std::iter::once(&self.unranked).chain(ranked).filter_map(first).min()
     }
 
     /// Finds a message by sequence number. Each list is sorted by it.
-    pub(super) fn find(&mut self, seq: u64) -> Option<&mut Place> {
+    pub(super) fn find(&mut self, seq: u64) -> Option<&mut Entry> {
         self.lists().into_iter().find_map(|list| {
             let at = list.binary_search_by_key(&seq, |place| place.seq).ok()?;
             list.get_mut(at)
@@ -201,7 +201,7 @@ impl Queue {
     }
 
     /// Moves every message to its proper list, which was unknown while the bodies were missing.
-    pub(super) fn rank_again(&mut self, priorities: &Priorities) {
+    pub(super) fn rerank(&mut self, priorities: &Priorities) {
         if priorities.rules.is_empty() {
             return;
         }
@@ -214,33 +214,33 @@ impl Queue {
     }
 
     /// All lists in sending order.
-    fn lists(&mut self) -> Vec<&mut VecDeque<Place>> {
-        let Some(ranked) = &mut self.ranked else { return vec![&mut self.others] };
+    fn lists(&mut self) -> Vec<&mut VecDeque<Entry>> {
+        let Some(ranked) = &mut self.ranked else { return vec![&mut self.unranked] };
         let others_first = ranked.others_first;
         let mut lists: Vec<_> = ranked.lists.values_mut().rev().collect();
-        lists.insert(if others_first { 0 } else { lists.len() }, &mut self.others);
+        lists.insert(if others_first { 0 } else { lists.len() }, &mut self.unranked);
         lists
     }
 
-    fn first(&self) -> Option<Rank> {
-        let others = (!self.others.is_empty()).then_some(Rank(None));
+    fn first_rank(&self) -> Option<Rank> {
+        let others = (!self.unranked.is_empty()).then_some(Rank(None));
         let Some(ranked) = self.ranked.as_ref().filter(|ranked| others.is_none() || !ranked.others_first) else {
             return others;
         };
         ranked.lists.last_key_value().map(|(priority, _)| Rank(Some(*priority)))
     }
 
-    fn last(&self) -> Option<Rank> {
-        let others = (!self.others.is_empty()).then_some(Rank(None));
+    fn last_rank(&self) -> Option<Rank> {
+        let others = (!self.unranked.is_empty()).then_some(Rank(None));
         let Some(ranked) = self.ranked.as_ref().filter(|ranked| others.is_none() || ranked.others_first) else {
             return others;
         };
         ranked.lists.first_key_value().map(|(priority, _)| Rank(Some(*priority)))
     }
 
-    fn pop_from(&mut self, rank: Rank) -> Option<Place> {
+    fn pop_from(&mut self, rank: Rank) -> Option<Entry> {
         let list = match rank.0 {
-            None => &mut self.others,
+            None => &mut self.unranked,
             Some(priority) => {
                 let ranked = self.ranked.as_mut()?;
                 ranked.len -= 1;
@@ -250,17 +250,17 @@ impl Queue {
         let place = list.pop_front()?;
         let is_empty = list.is_empty();
         self.bytes -= place.size;
-        self.is_ceiling_exact &= place.size < self.ceiling;
+        self.is_max_exact &= place.size < self.max_size;
         if is_empty {
-            self.tidy();
+            self.free_empty_lists();
         }
         Some(place)
     }
 
     /// Frees empty lists, so that an idle session holds no buffer.
-    fn tidy(&mut self) {
-        if self.others.is_empty() {
-            self.others = VecDeque::new();
+    fn free_empty_lists(&mut self) {
+        if self.unranked.is_empty() {
+            self.unranked = VecDeque::new();
         }
         if let Some(ranked) = &mut self.ranked {
             ranked.lists.retain(|_, list| !list.is_empty());
@@ -278,24 +278,24 @@ mod tests {
     fn queue_of(sizes: impl IntoIterator<Item = usize>) -> Queue {
         let mut queue = Queue::default();
         for size in sizes {
-            queue.push(Place::stub(0, crate::Qos::AtLeastOnce, size, None), Rank(None), &Priorities::default());
+            queue.push(Entry::stub(0, crate::Qos::AtLeastOnce, size, None), Rank(None), &Priorities::default());
         }
         queue
     }
 
     #[test]
-    fn largest_message_is_known_after_others_have_left() {
+    fn max_size_stays_correct_after_removals() {
         let sizes = [5, 9, 9, 3, 7, 7, 1];
         let mut queue = queue_of(sizes);
         for first in 0..=sizes.len() {
             for asked in (1..=10).rev() {
-                assert_eq!(queue.has_one_of_at_least(asked), sizes[first..].iter().any(|size| *size >= asked));
+                assert_eq!(queue.has_size_at_least(asked), sizes[first..].iter().any(|size| *size >= asked));
             }
             queue.pop();
         }
         let mut queue = queue_of(sizes);
         queue.extract(|place| place.size == 9);
-        assert!(!queue.has_one_of_at_least(8) && queue.has_one_of_at_least(7));
+        assert!(!queue.has_size_at_least(8) && queue.has_size_at_least(7));
     }
 
     /// A search for each dropped message would block the worker for minutes when a long queue is cut to its limit.
@@ -303,13 +303,13 @@ mod tests {
     fn dropping_messages_needs_no_search() {
         let mut small = queue_of([100; 50]);
         while small.pop().is_some() {
-            assert!(!small.has_one_of_at_least(1_000));
-            assert!(!small.is_ceiling_exact, "a search would have made it exact");
+            assert!(!small.has_size_at_least(1_000));
+            assert!(!small.is_max_exact, "a search would have made it exact");
         }
         let mut with_large = queue_of([100; 50].into_iter().chain([5_000]));
         for _ in 0..50 {
             with_large.pop();
-            assert!(with_large.is_ceiling_exact, "no search is needed");
+            assert!(with_large.is_max_exact, "no search is needed");
         }
     }
 }

@@ -1,9 +1,9 @@
 //! Limits the queue of a client. If the queue is full, expired messages are dropped first, then others by policy.
 
 use super::Outputs;
+use super::entry::Entry;
 use super::journal::Change;
 use super::outbound::{Delivery, Outbound};
-use super::place::Place;
 use super::queue::{Priorities, Queue};
 use crate::{Qos, Time};
 
@@ -66,10 +66,10 @@ impl QueueLimits {
 impl Bound {
     /// Whether a message of this size fits. One message may exceed the whole limit and does not count, because it could
     /// never be queued otherwise.
-    fn has_room(self, queue: &mut Queue, size: usize) -> bool {
+    fn has_capacity(self, queue: &mut Queue, size: usize) -> bool {
         let excess = (queue.bytes() + size).saturating_sub(self.bytes);
         let exempt = excess.max(self.bytes.saturating_add(1));
-        queue.len() < self.messages && (excess == 0 || size >= exempt || queue.has_one_of_at_least(exempt))
+        queue.len() < self.messages && (excess == 0 || size >= exempt || queue.has_size_at_least(exempt))
     }
 }
 
@@ -85,20 +85,20 @@ impl Outbound {
     ) -> bool {
         let size = delivery.message.heap_size();
         let queue = &mut self.queue;
-        let is_full = |queue: &mut Queue| !bound.has_room(queue, size);
+        let is_full = |queue: &mut Queue| !bound.has_capacity(queue, size);
         if !is_full(queue) {
             return true;
         }
         while let Some(expired) = is_full(queue).then(|| queue.pop_expired(now)).flatten() {
             out.tally.expired += 1; // before dropping any valid message
-            gone(&expired, &mut out.changes);
+            record_removal(&expired, &mut out.changes);
         }
         if limits.when_full == WhenFull::DropOldest {
             let rank = Queue::rank(delivery.message.topic(), &limits.priorities);
-            while let Some(oldest) = is_full(queue).then(|| queue.make_way(rank, &limits.priorities)).flatten() {
+            while let Some(oldest) = is_full(queue).then(|| queue.evict(rank, &limits.priorities)).flatten() {
                 out.tally.queue_full += 1;
                 out.fills = true;
-                gone(&oldest, &mut out.changes);
+                record_removal(&oldest, &mut out.changes);
             }
         }
         !is_full(queue)
@@ -110,20 +110,20 @@ impl Outbound {
         }
         for expired in self.queue.extract(|place| place.is_expired(now)) {
             out.tally.expired += 1;
-            gone(&expired, &mut out.changes);
+            record_removal(&expired, &mut out.changes);
         }
     }
 
     pub(super) fn drop_forbidden(&mut self, is_forbidden: impl Fn(&str) -> bool, changes: &mut Vec<Change>) -> usize {
-        let topic = |place: &Place| place.body.as_ref().is_some_and(|body| is_forbidden(body.message.topic()));
+        let topic = |place: &Entry| place.body.as_ref().is_some_and(|body| is_forbidden(body.message.topic()));
         let dropped = self.queue.extract(topic);
-        dropped.iter().for_each(|place| gone(place, changes));
+        dropped.iter().for_each(|place| record_removal(place, changes));
         dropped.len()
     }
 }
 
-pub(super) fn gone(place: &Place, changes: &mut Vec<Change>) {
-    if place.is_kept() {
+pub(super) fn record_removal(place: &Entry, changes: &mut Vec<Change>) {
+    if place.is_stored() {
         changes.push(Change::Gone { seq: place.seq });
     }
 }

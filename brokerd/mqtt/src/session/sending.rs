@@ -1,8 +1,8 @@
 //! Writes PUBLISH and PUBREL for one client.
 
-use super::aliases::Naming;
+use super::aliases::TopicForm;
 use super::connection::Connection;
-use super::{Delivery, Large, Outputs};
+use super::{Delivery, LargePayload, Outputs};
 use crate::codec::{self, PublishOut, Recipient};
 use crate::packet::AckKind;
 use crate::publisher::Publisher;
@@ -10,9 +10,9 @@ use crate::{PacketId, Qos, ReasonCode, Time, Version};
 
 /// From this size on, payloads are not copied for each client. A payload of 1 MB for a thousand clients would take 1
 /// GB.
-const LARGE: usize = 64 * 1024;
+const LARGE_PAYLOAD_SIZE: usize = 64 * 1024;
 
-pub(super) fn release(id: PacketId, reason: ReasonCode, to: Recipient, out: &mut Outputs) {
+pub(super) fn send_pubrel(id: PacketId, reason: ReasonCode, to: Recipient, out: &mut Outputs) {
     codec::ack(&mut out.wire, to, AckKind::PubRel, id, reason);
     out.tally.acks_sent[AckKind::PubRel as usize] += 1;
     out.promises = true;
@@ -59,13 +59,13 @@ fn send_with(
         subscription_ids: &delivery.subscription_ids,
         topic_alias: None,
     };
-    let is_large = publish.payload.len() >= LARGE;
+    let is_large = publish.payload.len() >= LARGE_PAYLOAD_SIZE;
     if !write(publish, is_large, connection, &mut out.wire) {
         out.tally.too_large += 1;
         return false;
     }
     if is_large {
-        out.large = Some(Box::new(Large { message: message.clone(), at: out.wire.len(), written: 0 }));
+        out.large = Some(Box::new(LargePayload { message: message.clone(), at: out.wire.len(), written: 0 }));
     }
     out.tally.published[delivery.qos as usize] += 1;
     out.tally.payload_sent += message.payload().len() as u64;
@@ -113,15 +113,15 @@ fn write(publish: PublishOut<'_>, is_large: bool, connection: &mut Connection, w
             codec::publish(wire, version, publish)
         }
     };
-    let Some(aliases) = &mut connection.ours else {
+    let Some(aliases) = &mut connection.outbound_aliases else {
         return put(&publish, wire);
     };
-    match aliases.naming(publish.topic) {
-        Naming::Known(alias) => put(&PublishOut { topic: &[], topic_alias: Some(alias), ..publish }, wire),
-        Naming::Introduce(alias) if put(&PublishOut { topic_alias: Some(alias), ..publish }, wire) => {
-            aliases.introduced(publish.topic, alias);
+    match aliases.form_for(publish.topic) {
+        TopicForm::Known(alias) => put(&PublishOut { topic: &[], topic_alias: Some(alias), ..publish }, wire),
+        TopicForm::NewAlias(alias) if put(&PublishOut { topic_alias: Some(alias), ..publish }, wire) => {
+            aliases.insert(publish.topic, alias);
             true
         }
-        Naming::Introduce(_) | Naming::Plain => put(&publish, wire),
+        TopicForm::NewAlias(_) | TopicForm::Plain => put(&publish, wire),
     }
 }

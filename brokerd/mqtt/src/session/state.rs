@@ -55,12 +55,12 @@ impl Session {
 
     /// The shared and exclusive subscriptions, which affect other clients.
     pub fn subscriptions_of_others(&self) -> impl Iterator<Item = &Granted> {
-        self.subscriptions.of_others()
+        self.subscriptions.shared_or_exclusive()
     }
 
     /// The subscriptions as a member of a shared group.
     pub fn shared_subscriptions(&self) -> impl Iterator<Item = &Granted> {
-        self.subscriptions.of_others().filter(|granted| granted.is_shared())
+        self.subscriptions.shared_or_exclusive().filter(|granted| granted.is_shared())
     }
 
     /// Whether the subscription with this serial is active.
@@ -86,7 +86,8 @@ impl Session {
     #[must_use]
     pub fn owes_too_many(&self) -> bool {
         self.connection.as_ref().is_some_and(|connection| {
-            self.inbound.owed().max(self.subscriptions.unanswered.into()) >= usize::from(connection.our_receive_maximum)
+            self.inbound.pending_acks().max(self.subscriptions.pending_subacks.into())
+                >= usize::from(connection.our_receive_maximum)
         })
     }
 
@@ -94,13 +95,13 @@ impl Session {
     /// and payloads.
     #[must_use]
     pub fn held(&self) -> (usize, usize) {
-        self.outbound.held()
+        self.outbound.undelivered()
     }
 
     /// The messages that the client still needs, in sending order and without the first `skip`. Each has its sequence
     /// number in the store, its packet identifier if it is in flight, and its body unless only the store has it.
     pub fn waiting(&self, skip: usize) -> impl Iterator<Item = (u64, Option<PacketId>, Option<&Delivery>)> {
-        let in_flight = self.outbound.in_flight.iter().map(|one| (Some(one.id), &one.place)).skip(skip);
+        let in_flight = self.outbound.in_flight.iter().map(|one| (Some(one.id), &one.entry)).skip(skip);
         let queued = self.outbound.queue.iter().skip(skip.saturating_sub(self.outbound.in_flight()));
         in_flight.chain(queued.map(|place| (None, place))).map(|(id, place)| (place.seq, id, place.body.as_ref()))
     }

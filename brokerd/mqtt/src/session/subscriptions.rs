@@ -4,7 +4,7 @@ use std::borrow::Cow;
 use std::sync::Arc;
 
 use super::SessionLimits;
-use super::standing::{Standing, cost};
+use super::subscription_table::{SubscriptionTable, memory_cost};
 use crate::ReasonCode;
 use crate::packet::{Subscription, SubscriptionOptions};
 use crate::{text, topic};
@@ -65,13 +65,13 @@ pub type Ended = std::iter::Flatten<std::vec::IntoIter<Vec<Granted>>>;
 
 #[derive(Debug)]
 pub(super) struct Subscriptions {
-    standing: Standing,
+    table: SubscriptionTable,
     pub(super) first_serial: u32,
     pub(super) serials: u32,
     /// How many subscriptions affect other clients.
-    of_others: u32,
+    shared_or_exclusive: u32,
     /// SUBSCRIBE packets of this connection without a SUBACK.
-    pub(super) unanswered: u16,
+    pub(super) pending_subacks: u16,
     /// Whether a filter has had a control character. The client's library then accepts them.
     pub(super) has_control_character: bool,
 }
@@ -91,12 +91,12 @@ impl super::Session {
     /// The subscription with this filter.
     #[must_use]
     pub fn subscription_to(&self, filter: &str) -> Option<&Granted> {
-        self.subscription(self.subscriptions.standing.find(&topic::expand_queue(filter))?)
+        self.subscription(self.subscriptions.table.find(&topic::expand_queue(filter))?)
     }
 
     /// Gives a subscription its former options back, because the caller has refused the new ones.
     pub fn restore_options(&mut self, former: &Granted) {
-        if let Some(granted) = self.subscriptions.standing.get_mut(former.serial) {
+        if let Some(granted) = self.subscriptions.table.get_mut(former.serial) {
             (granted.options, granted.id) = (former.options, former.id);
         }
     }
@@ -110,7 +110,7 @@ impl super::Session {
 
     /// Ends all subscriptions of a finished session. The caller removes them from the index.
     pub fn end_subscriptions(&mut self) -> Ended {
-        self.subscriptions.end()
+        self.subscriptions.take_all()
     }
 }
 
@@ -118,8 +118,15 @@ impl Subscriptions {
     pub(super) const fn new(incarnation: u32) -> Self {
         // The golden ratio spreads the first serials of consecutive sessions evenly.
         let first_serial = incarnation.wrapping_mul(0x9E37_79B1);
-        let standing = Standing::Few(Vec::new());
-        Self { standing, first_serial, serials: 0, of_others: 0, unanswered: 0, has_control_character: false }
+        let standing = SubscriptionTable::Linear(Vec::new());
+        Self {
+            table: standing,
+            first_serial,
+            serials: 0,
+            shared_or_exclusive: 0,
+            pending_subacks: 0,
+            has_control_character: false,
+        }
     }
 
     /// Restores subscriptions. New serials follow the old ones, so that each remains unique.
@@ -131,7 +138,7 @@ impl Subscriptions {
             if let Cow::Owned(expanded) = topic::expand_queue(&one.filter) {
                 (one.filter, one.options.no_local) = (expanded.into(), false);
             }
-            if !one.is_shared() || restored.standing.find(&one.filter).is_none() {
+            if !one.is_shared() || restored.table.find(&one.filter).is_none() {
                 restored.insert(one);
             }
         }
@@ -151,14 +158,14 @@ impl Subscriptions {
                 return Requested { outcome: Err(reason), is_new: false };
             }
             options.qos = options.qos.min(limits.capabilities.max_qos); // [MQTT-3.2.2-10]
-            self.settle(&Subscription { filter, options }, id, limits)
+            self.subscribe_one(&Subscription { filter, options }, id, limits)
         };
         filters.map(settle).collect()
     }
 
-    fn settle(&mut self, asked: &Subscription<'_>, id: u32, limits: &SessionLimits) -> Requested {
+    fn subscribe_one(&mut self, asked: &Subscription<'_>, id: u32, limits: &SessionLimits) -> Requested {
         let refused = |reason| Requested { outcome: Err(reason), is_new: false };
-        if let Some(known) = self.standing.find(asked.filter).and_then(|serial| self.standing.get_mut(serial)) {
+        if let Some(known) = self.table.find(asked.filter).and_then(|serial| self.table.get_mut(serial)) {
             (known.options, known.id) = (asked.options, id);
             return Requested { outcome: Ok(known.clone()), is_new: false };
         }
@@ -166,8 +173,8 @@ impl Subscriptions {
             return refused(ReasonCode::TopicFilterInvalid); // the index allows one subscription per session and filter
         }
         let most = limits.max_subscriptions;
-        let is_full = most != 0 && self.standing.len() >= most
-            || self.standing.cost() + cost(asked.filter) > limits.max_subscription_bytes;
+        let is_full = most != 0 && self.table.len() >= most
+            || self.table.cost() + memory_cost(asked.filter) > limits.max_subscription_bytes;
         let Some(serials) = self.serials.checked_add(1).filter(|_| !is_full) else {
             return refused(ReasonCode::QuotaExceeded);
         };
@@ -181,19 +188,19 @@ impl Subscriptions {
     /// Whether the session has the plain form of an exclusive filter, or the reverse.
     fn has_other_form(&self, filter: &str) -> bool {
         let other = match topic::parse_exclusive(filter) {
-            Some(plain) => self.standing.find(plain),
-            None => self.standing.find(&topic::exclusive(filter)),
+            Some(plain) => self.table.find(plain),
+            None => self.table.find(&topic::exclusive(filter)),
         };
         other.is_some()
     }
 
     fn insert(&mut self, granted: Granted) {
-        self.of_others += u32::from(granted.concerns_others());
+        self.shared_or_exclusive += u32::from(granted.concerns_others());
         self.has_control_character |= text::has_control_character(&granted.filter);
-        self.standing.push(granted);
+        self.table.push(granted);
     }
 
-    pub(super) fn end_one(&mut self, filter: &str, gone: &mut Vec<Granted>) -> ReasonCode {
+    pub(super) fn unsubscribe_one(&mut self, filter: &str, gone: &mut Vec<Granted>) -> ReasonCode {
         let ended = self.remove(filter);
         let code = if ended.is_some() { ReasonCode::Success } else { ReasonCode::NoSubscriptionExisted };
         gone.extend(ended);
@@ -201,43 +208,44 @@ impl Subscriptions {
     }
 
     pub(super) fn remove(&mut self, filter: &str) -> Option<Granted> {
-        let gone = self.standing.remove(self.standing.find(&topic::expand_queue(filter))?)?;
-        self.of_others -= u32::from(gone.concerns_others());
+        let gone = self.table.remove(self.table.find(&topic::expand_queue(filter))?)?;
+        self.shared_or_exclusive -= u32::from(gone.concerns_others());
         Some(gone)
     }
 
     pub(super) fn get(&self, serial: u32) -> Option<&Granted> {
-        self.standing.get(serial)
+        self.table.get(serial)
     }
 
     pub(super) fn len(&self) -> usize {
-        self.standing.len()
+        self.table.len()
     }
 
     /// The subscriptions that affect other clients. Returns at once if there are none.
-    pub(super) fn of_others(&self) -> impl Iterator<Item = &Granted> {
-        let has_any = self.of_others > 0;
+    pub(super) fn shared_or_exclusive(&self) -> impl Iterator<Item = &Granted> {
+        let has_any = self.shared_or_exclusive > 0;
         self.iter().take_while(move |_| has_any).filter(|granted| granted.concerns_others())
     }
 
     /// Ends all subscriptions in constant time.
-    pub(super) fn end(&mut self) -> Ended {
-        self.of_others = 0;
-        std::mem::replace(&mut self.standing, Standing::Few(Vec::new())).into_runs().into_iter().flatten()
+    pub(super) fn take_all(&mut self) -> Ended {
+        self.shared_or_exclusive = 0;
+        std::mem::replace(&mut self.table, SubscriptionTable::Linear(Vec::new())).into_chunks().into_iter().flatten()
     }
 
     pub(super) fn iter(&self) -> impl Iterator<Item = &Granted> {
-        self.standing.iter()
+        self.table.iter()
     }
 }
 
 #[test]
-fn queue_filters_of_earlier_versions_become_shared() {
+fn legacy_queue_filters_are_restored_as_shared() {
     let options = SubscriptionOptions { no_local: true, ..SubscriptionOptions::default() };
     let stored = ["$queue/a", "$share/$queue/a", "$queue/b/#", "$queue/"].into_iter().zip(1..);
     let stored = stored.map(|(filter, serial)| Granted { filter: filter.into(), options, id: 0, serial });
     let mut restored = Subscriptions::restore(stored.collect(), 0, 4);
-    let shared: Vec<_> = restored.of_others().map(|one| (&*one.filter, one.serial, one.options.no_local)).collect();
+    let shared: Vec<_> =
+        restored.shared_or_exclusive().map(|one| (&*one.filter, one.serial, one.options.no_local)).collect();
     assert_eq!(shared, [("$share/$queue/a", 1, false), ("$share/$queue/b/#", 3, false)]);
     assert!(["$queue/a", "$queue/b/#", "$queue/"].iter().all(|filter| restored.remove(filter).is_some()));
     assert_eq!(restored.len(), 0);

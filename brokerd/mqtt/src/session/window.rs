@@ -4,12 +4,12 @@
 
 use std::collections::VecDeque;
 
+use super::entry::Entry;
 use super::lazy::Empty;
-use super::place::Place;
 use crate::PacketId;
 
 /// How many more holes than messages are allowed.
-const SLACK: usize = 64;
+const MAX_EXTRA_HOLES: usize = 64;
 
 #[derive(Debug)]
 pub(super) struct InFlight {
@@ -17,17 +17,17 @@ pub(super) struct InFlight {
     /// Whether the client sent PUBREC. The body is then gone, and PUBREL is repeated instead.
     pub(super) is_released: bool,
     /// Whether the message was acknowledged and left a hole.
-    is_over: bool,
-    pub(super) place: Place,
+    is_hole: bool,
+    pub(super) entry: Entry,
 }
 
 impl InFlight {
-    pub(super) const fn new(id: PacketId, is_released: bool, place: Place) -> Self {
-        Self { id, is_released, is_over: false, place }
+    pub(super) const fn new(id: PacketId, is_released: bool, place: Entry) -> Self {
+        Self { id, is_released, is_hole: false, entry: place }
     }
 
-    pub(super) const fn lacks_body(&self) -> bool {
-        !self.is_released && self.place.body.is_none()
+    pub(super) const fn is_body_missing(&self) -> bool {
+        !self.is_released && self.entry.body.is_none()
     }
 }
 
@@ -52,11 +52,11 @@ impl Window {
     }
 
     pub(super) fn iter(&self) -> impl Iterator<Item = &InFlight> {
-        self.list.iter().filter(|one| !one.is_over)
+        self.list.iter().filter(|one| !one.is_hole)
     }
 
     pub(super) fn iter_mut(&mut self) -> impl Iterator<Item = &mut InFlight> {
-        self.list.iter_mut().filter(|one| !one.is_over)
+        self.list.iter_mut().filter(|one| !one.is_hole)
     }
 
     pub(super) fn push(&mut self, one: InFlight) {
@@ -72,44 +72,44 @@ impl Window {
         }
         let after = |one: &InFlight| one.id.get().wrapping_sub(first);
         let at = self.list.partition_point(|one| after(one) < id.get().wrapping_sub(first));
-        let is_it = |one: &InFlight| one.id == id && !one.is_over;
+        let is_it = |one: &InFlight| one.id == id && !one.is_hole;
         if self.list.get(at).is_some_and(is_it) { Some(at) } else { self.list.iter().position(is_it) }
     }
 
-    pub(super) fn at(&mut self, at: usize) -> Option<&mut InFlight> {
+    pub(super) fn get_mut(&mut self, at: usize) -> Option<&mut InFlight> {
         self.list.get_mut(at)
     }
 
     /// Removes a message. The positions of others change only if it is the first one and there are no holes.
-    pub(super) fn end(&mut self, at: usize) -> Option<Place> {
+    pub(super) fn take(&mut self, at: usize) -> Option<Entry> {
         if at > 0 || self.holes > 0 {
             return self.leave_hole(at);
         }
-        self.list.pop_front().map(|first| first.place)
+        self.list.pop_front().map(|first| first.entry)
     }
 
-    fn leave_hole(&mut self, at: usize) -> Option<Place> {
+    fn leave_hole(&mut self, at: usize) -> Option<Entry> {
         let one = self.list.get_mut(at)?;
-        one.is_over = true;
-        let bare = Place::stub(0, one.place.qos, 0, None);
-        let place = std::mem::replace(&mut one.place, bare);
+        one.is_hole = true;
+        let bare = Entry::stub(0, one.entry.qos, 0, None);
+        let place = std::mem::replace(&mut one.entry, bare);
         self.holes += 1;
-        while self.list.pop_front_if(|one| one.is_over).is_some() {
+        while self.list.pop_front_if(|one| one.is_hole).is_some() {
             self.holes -= 1;
         }
-        while self.list.pop_back_if(|one| one.is_over).is_some() {
+        while self.list.pop_back_if(|one| one.is_hole).is_some() {
             self.holes -= 1;
         }
-        if self.holes > self.len() + SLACK {
+        if self.holes > self.len() + MAX_EXTRA_HOLES {
             self.close_holes();
         }
         Some(place)
     }
 
     /// Removes a message and closes all holes.
-    pub(super) fn remove(&mut self, at: usize) -> Option<Place> {
+    pub(super) fn remove(&mut self, at: usize) -> Option<Entry> {
         self.close_holes();
-        self.list.remove(at).map(|one| one.place)
+        self.list.remove(at).map(|one| one.entry)
     }
 
     /// The message at a position. Only valid without holes.
@@ -125,7 +125,7 @@ impl Window {
     /// Closes all holes, so that positions count only messages.
     pub(super) fn close_holes(&mut self) {
         if self.holes > 0 {
-            self.list.retain(|one| !one.is_over);
+            self.list.retain(|one| !one.is_hole);
             self.holes = 0;
         }
     }
@@ -141,7 +141,7 @@ mod tests {
     use crate::Qos;
 
     fn message(id: u16) -> InFlight {
-        InFlight::new(PacketId::new(id).unwrap(), false, Place::stub(0, Qos::AtLeastOnce, 0, None))
+        InFlight::new(PacketId::new(id).unwrap(), false, Entry::stub(0, Qos::AtLeastOnce, 0, None))
     }
 
     #[test]
@@ -151,7 +151,7 @@ mod tests {
         for id in (2..60_000).step_by(2) {
             let at = window.find(PacketId::new(id).unwrap()).unwrap();
             assert_eq!(at, usize::from(id) - 1, "none has moved");
-            window.end(at);
+            window.take(at);
         }
         assert_eq!((window.len(), window.holes), (30_001, 29_999));
     }
@@ -160,7 +160,7 @@ mod tests {
         #![proptest_config(ProptestConfig { failure_persistence: None, ..ProptestConfig::default() })]
 
         #[test]
-        fn a_window_is_a_list_whatever_is_taken_from_it(
+        fn window_matches_list_model(
             first in 65_000..=u16::MAX,
             steps in prop::collection::vec((0..3_u8, any::<usize>()), 1..1500),
         ) {
@@ -174,8 +174,8 @@ mod tests {
                     // Usually one of the last messages, so that the first ones stay and holes accumulate.
                     let at = model.len() - 1 - which % model.len().min(9);
                     let id = PacketId::new(model.remove(at)).unwrap();
-                    window.end(window.find(id).unwrap());
-                    prop_assert!(window.find(id).is_none() && window.holes <= window.len() + SLACK);
+                    window.take(window.find(id).unwrap());
+                    prop_assert!(window.find(id).is_none() && window.holes <= window.len() + MAX_EXTRA_HOLES);
                 }
                 prop_assert_eq!(window.len(), model.len());
             }

@@ -6,7 +6,7 @@ use proptest::prelude::*;
 use super::*;
 
 #[test]
-fn a_name_has_no_wildcard_no_nul_and_a_character() {
+fn topic_names_are_validated() {
     for name in ["a", "/", "//", " ", "a/b", "$SYS/a", "é/ü", "sport/tennis/player1", "\u{feff}"] {
         assert!(valid_name(name), "{name:?}");
     }
@@ -18,7 +18,7 @@ fn a_name_has_no_wildcard_no_nul_and_a_character() {
 }
 
 #[test]
-fn wildcards_fill_their_level() {
+fn wildcard_must_be_a_whole_level() {
     for filter in ["#", "+", "/", "+/+", "/+", "/#", "a/#", "+/a/#", "sport/+/player1", "$SYS/#", "$share", "$shared/a"]
     {
         assert!(valid_filter(filter), "{filter:?}");
@@ -29,7 +29,7 @@ fn wildcards_fill_their_level() {
 }
 
 #[test]
-fn a_share_has_a_group_without_wildcards_and_a_filter() {
+fn shared_filter_needs_group_and_filter() {
     assert_eq!(parse_share("$share/g/a/+/#"), Some(("g", "a/+/#")));
     assert_eq!(parse_share("$share/g//"), Some(("g", "/")));
     assert_eq!(parse_share("$share/g/$SYS/a"), Some(("g", "$SYS/a")));
@@ -42,7 +42,7 @@ fn a_share_has_a_group_without_wildcards_and_a_filter() {
 }
 
 #[test]
-fn levels_are_counted_with_the_empty_ones() {
+fn empty_levels_are_counted() {
     for (text, count) in [("a", 1), ("/", 2), ("//", 3), ("a/b/c", 3), ("aaaaaaaa/bbbbbbbb/", 3)] {
         assert_eq!(levels(text), count, "{text:?}");
     }
@@ -113,7 +113,7 @@ fn filter() -> impl Strategy<Value = String> {
 
 proptest! {
     #[test]
-    fn a_scan_finds_what_a_look_at_each_byte_finds(bytes in proptest::collection::vec(any::<u8>(), 0..40)) {
+    fn scan_matches_bytewise_scan(bytes in proptest::collection::vec(any::<u8>(), 0..40)) {
         let expected = Scan {
             nul: bytes.contains(&0),
             wildcard: bytes.iter().any(|byte| matches!(byte, b'+' | b'#')),
@@ -133,7 +133,7 @@ proptest! {
     }
 
     #[test]
-    fn a_topic_matches_itself_and_what_it_becomes_by_wildcards(topic in "[a-c/é]{1,12}", keep in any::<u16>()) {
+    fn topic_matches_filters_derived_from_it(topic in "[a-c/é]{1,12}", keep in any::<u16>()) {
         let level = |(at, name): (usize, &str)| if keep >> (at % 16) & 1 == 1 { name.to_owned() } else { "+".to_owned() };
         let filter = topic.split('/').enumerate().map(level).collect::<Vec<_>>().join("/");
         let below = format!("{filter}/#");

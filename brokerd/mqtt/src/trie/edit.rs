@@ -3,21 +3,21 @@
 use std::sync::Arc;
 
 use super::level::{common_levels, first_level};
-use super::{Entry, NODE, NONE, Node, OWN, ROOT, Trie};
+use super::{Entry, NODE_BIT, NONE, Node, ROOT, TERMINAL_BIT, Trie};
 use crate::chunks::Chunks;
 
 impl<V> Trie<V> {
     /// Returns the entry of a filter. Creates it with the value from `make` if necessary.
-    pub(super) fn place(&mut self, filter: &Arc<str>, make: impl FnOnce() -> V) -> u32 {
+    pub(super) fn find_or_insert(&mut self, filter: &Arc<str>, make: impl FnOnce() -> V) -> u32 {
         let (mut node, mut at) = (ROOT, 0);
         loop {
             let Some(rest) = filter.get(at..) else {
-                let own = self.nodes[node as usize].own;
+                let own = self.nodes[node as usize].terminal;
                 if own != NONE {
                     return own;
                 }
-                let id = self.push(filter, node | OWN, make);
-                self.nodes[node as usize].own = id;
+                let id = self.push(filter, node | TERMINAL_BIT, make);
+                self.nodes[node as usize].terminal = id;
                 return id;
             };
             let Some(child) = self.child(node, first_level(rest)) else {
@@ -27,13 +27,13 @@ impl<V> Trie<V> {
             };
             let label = self.label(child, at);
             let common = common_levels(label, rest);
-            if child & NODE == 0 {
+            if child & NODE_BIT == 0 {
                 if common == label.len() && common == rest.len() {
                     return child;
                 }
                 node = self.split(node, child, common);
             } else if common == label.len() {
-                node = child & !NODE;
+                node = child & !NODE_BIT;
             } else {
                 node = self.split(node, child, common);
             }
@@ -43,15 +43,15 @@ impl<V> Trie<V> {
 
     /// The levels that a child adds to its parent, whose depth is `at`.
     fn label(&self, child: u32, at: usize) -> &str {
-        if child & NODE == 0 {
+        if child & NODE_BIT == 0 {
             &self.entries[child as usize].filter[at..]
         } else {
-            &self.nodes[(child & !NODE) as usize].label
+            &self.nodes[(child & !NODE_BIT) as usize].label
         }
     }
 
     fn push(&mut self, filter: &Arc<str>, home: u32, make: impl FnOnce() -> V) -> u32 {
-        let entry = Entry { filter: Arc::clone(filter), home, hash: 0, value: make() };
+        let entry = Entry { filter: Arc::clone(filter), parent: home, hash: 0, value: make() };
         self.entries.push(entry) as u32
     }
 
@@ -62,16 +62,16 @@ impl<V> Trie<V> {
         let rest = label.get(common + 1..).map(Box::<str>::from);
         let new = Node::new(label[..common].into(), (at + common + 1) as u32);
         let node = self.add_node(new);
-        self.replace(parent, child, node | NODE);
+        self.replace(parent, child, node | NODE_BIT);
         match rest {
             None => {
                 // Only a leaf can end here. A node is split only if its label is longer than the common part.
-                self.nodes[node as usize].own = child;
-                self.entries[child as usize].home = node | OWN;
+                self.nodes[node as usize].terminal = child;
+                self.entries[child as usize].parent = node | TERMINAL_BIT;
             }
             Some(rest) => {
-                if child & NODE != 0 {
-                    self.nodes[(child & !NODE) as usize].label = rest;
+                if child & NODE_BIT != 0 {
+                    self.nodes[(child & !NODE_BIT) as usize].label = rest;
                 }
                 self.link(node, child);
             }
@@ -82,22 +82,22 @@ impl<V> Trie<V> {
     /// Removes a node that no longer branches. Call this after removing a child or the node's own entry.
     pub(super) fn collapse(&mut self, node: u32) {
         let place = &self.nodes[node as usize];
-        if node == ROOT || place.children + u32::from(place.own != NONE) > 1 {
+        if node == ROOT || place.children + u32::from(place.terminal != NONE) > 1 {
             return;
         }
-        let (parent, own) = (place.parent, place.own);
-        let successor = if own == NONE { place.mixed } else { own };
+        let (parent, own) = (place.parent, place.terminal);
+        let successor = if own == NONE { place.child_xor } else { own };
         if own == NONE {
             self.unlink(node, successor);
         }
-        self.replace(parent, node | NODE, successor);
+        self.replace(parent, node | NODE_BIT, successor);
         let label = std::mem::take(&mut self.nodes[node as usize].label);
-        if successor & NODE != 0 {
-            let place = &mut self.nodes[(successor & !NODE) as usize];
+        if successor & NODE_BIT != 0 {
+            let place = &mut self.nodes[(successor & !NODE_BIT) as usize];
             place.label = [&*label, &*place.label].join("/").into();
         }
-        self.nodes[node as usize].parent = self.free;
-        self.free = node;
+        self.nodes[node as usize].parent = self.free_list;
+        self.free_list = node;
     }
 
     fn link(&mut self, node: u32, child: u32) {
@@ -109,13 +109,13 @@ impl<V> Trie<V> {
             _ => None,
         };
         let hash = if wild.is_none() { self.hash(node, level) } else { 0 };
-        self.set_home(child, node, hash);
+        self.set_parent(child, node, hash);
         let place = &mut self.nodes[node as usize];
         place.children += 1;
-        place.mixed ^= child;
+        place.child_xor ^= child;
         match wild {
-            Some(true) => place.plus = child,
-            Some(false) => place.multi = child,
+            Some(true) => place.plus_child = child,
+            Some(false) => place.multi_child = child,
             None => {
                 let Self { edges, entries, nodes, .. } = self;
                 edges.insert(hash, child, |child| hash_of(entries, nodes, child));
@@ -126,11 +126,11 @@ impl<V> Trie<V> {
     pub(super) fn unlink(&mut self, node: u32, child: u32) {
         let place = &mut self.nodes[node as usize];
         place.children -= 1;
-        place.mixed ^= child;
-        if place.plus == child {
-            place.plus = NONE;
-        } else if place.multi == child {
-            place.multi = NONE;
+        place.child_xor ^= child;
+        if place.plus_child == child {
+            place.plus_child = NONE;
+        } else if place.multi_child == child {
+            place.multi_child = NONE;
         } else {
             let Self { edges, entries, nodes, .. } = self;
             edges.remove(hash_of(entries, nodes, child), child, |child| hash_of(entries, nodes, child));
@@ -140,39 +140,39 @@ impl<V> Trie<V> {
     /// Replaces `old` by `new` under `node`. Both labels begin with the same level.
     fn replace(&mut self, node: u32, old: u32, new: u32) {
         let hash = hash_of(&self.entries, &self.nodes, old);
-        self.set_home(new, node, hash);
-        self.rename(node, hash, old, new);
+        self.set_parent(new, node, hash);
+        self.relink(node, hash, old, new);
     }
 
-    fn rename(&mut self, node: u32, hash: u32, old: u32, new: u32) {
+    fn relink(&mut self, node: u32, hash: u32, old: u32, new: u32) {
         let place = &mut self.nodes[node as usize];
-        place.mixed ^= old ^ new;
-        if place.plus == old {
-            place.plus = new;
-        } else if place.multi == old {
-            place.multi = new;
+        place.child_xor ^= old ^ new;
+        if place.plus_child == old {
+            place.plus_child = new;
+        } else if place.multi_child == old {
+            place.multi_child = new;
         } else {
-            self.edges.rename(hash, old, new);
+            self.edges.relocate(hash, old, new);
         }
     }
 
-    fn set_home(&mut self, child: u32, parent: u32, hash: u32) {
-        if child & NODE == 0 {
+    fn set_parent(&mut self, child: u32, parent: u32, hash: u32) {
+        if child & NODE_BIT == 0 {
             let entry = &mut self.entries[child as usize];
-            (entry.home, entry.hash) = (parent, hash);
+            (entry.parent, entry.hash) = (parent, hash);
         } else {
-            let place = &mut self.nodes[(child & !NODE) as usize];
+            let place = &mut self.nodes[(child & !NODE_BIT) as usize];
             (place.parent, place.hash) = (parent, hash);
         }
     }
 
     fn add_node(&mut self, node: Node) -> u32 {
-        if self.free == NONE {
+        if self.free_list == NONE {
             self.nodes.push(node);
             return self.nodes.len() as u32 - 1;
         }
-        let id = self.free;
-        self.free = self.nodes[id as usize].parent;
+        let id = self.free_list;
+        self.free_list = self.nodes[id as usize].parent;
         self.nodes[id as usize] = node;
         id
     }
@@ -182,11 +182,11 @@ impl<V> Trie<V> {
         let removed = self.entries.swap_remove(id as usize)?;
         let last = self.entries.len() as u32;
         if id != last {
-            let Entry { home, hash, .. } = self.entries[id as usize];
-            if home & OWN == 0 {
-                self.rename(home, hash, last, id);
+            let Entry { parent: home, hash, .. } = self.entries[id as usize];
+            if home & TERMINAL_BIT == 0 {
+                self.relink(home, hash, last, id);
             } else {
-                self.nodes[(home & !OWN) as usize].own = id;
+                self.nodes[(home & !TERMINAL_BIT) as usize].terminal = id;
             }
         }
         Some(removed.value)
@@ -194,7 +194,7 @@ impl<V> Trie<V> {
 
     /// Frees unused nodes. The cost is lower than that of the removals since the last call. But it blocks all matching,
     /// so it waits until few filters are left.
-    pub(super) fn give_back_memory(&mut self) {
+    pub(super) fn shrink(&mut self) {
         if self.nodes.len() > 8 * self.entries.len() + 64 {
             self.rebuild();
         }
@@ -206,11 +206,11 @@ impl<V> Trie<V> {
         let hasher = self.hasher.clone();
         *self = Self { hasher, ..Self::default() };
         for entry in entries {
-            self.place(&entry.filter, || entry.value);
+            self.find_or_insert(&entry.filter, || entry.value);
         }
     }
 }
 
 fn hash_of<V>(entries: &Chunks<Entry<V>>, nodes: &[Node], child: u32) -> u32 {
-    if child & NODE == 0 { entries[child as usize].hash } else { nodes[(child & !NODE) as usize].hash }
+    if child & NODE_BIT == 0 { entries[child as usize].hash } else { nodes[(child & !NODE_BIT) as usize].hash }
 }

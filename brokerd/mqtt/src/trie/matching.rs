@@ -1,6 +1,6 @@
 //! Finds the filters that match a topic (5.0 section 4.7).
 
-use super::{NODE, NONE, ROOT, Trie};
+use super::{NODE_BIT, NONE, ROOT, Trie};
 
 impl<V> Trie<V> {
     /// Calls `visit` with the value of each filter that matches `topic`, in no particular order. A filter that begins
@@ -12,18 +12,18 @@ impl<V> Trie<V> {
         while let Some((node, at)) = next.take().or_else(|| waiting.pop()) {
             let place = &self.nodes[node as usize];
             let hidden = node == ROOT && topic.starts_with('$');
-            if place.multi != NONE && !hidden {
+            if place.multi_child != NONE && !hidden {
                 // The child under `#` is a leaf, because nothing follows `#`. It also matches the parent level.
-                self.follow(place.multi, topic, at, &mut visit);
+                self.follow(place.multi_child, topic, at, &mut visit);
             }
             let Some(rest) = topic.get(at..) else {
-                if let Some(entry) = self.entries.get(place.own as usize) {
+                if let Some(entry) = self.entries.get(place.terminal as usize) {
                     visit(&entry.value);
                 }
                 continue;
             };
-            if place.plus != NONE && !hidden {
-                waiting.extend(self.follow(place.plus, topic, at, &mut visit));
+            if place.plus_child != NONE && !hidden {
+                waiting.extend(self.follow(place.plus_child, topic, at, &mut visit));
             }
             let level = super::first_level(rest);
             // Topics contain no wildcards. If one did, it must not match the same child twice.
@@ -36,21 +36,21 @@ impl<V> Trie<V> {
     /// Visits a leaf if it matches the rest of the topic. For a node, returns the node and the position to continue
     /// from.
     fn follow<'a>(&'a self, child: u32, topic: &str, at: usize, visit: &mut impl FnMut(&'a V)) -> Option<(u32, usize)> {
-        if child & NODE == 0 {
+        if child & NODE_BIT == 0 {
             let entry = &self.entries[child as usize];
-            let start = self.nodes[entry.home as usize].depth as usize;
-            if pass(&entry.filter[start..], topic, at)? > topic.len() {
+            let start = self.nodes[entry.parent as usize].depth as usize;
+            if match_label(&entry.filter[start..], topic, at)? > topic.len() {
                 visit(&entry.value);
             }
             return None;
         }
-        let node = child & !NODE;
-        Some((node, pass(&self.nodes[node as usize].label, topic, at)?))
+        let node = child & !NODE_BIT;
+        Some((node, match_label(&self.nodes[node as usize].label, topic, at)?))
     }
 }
 
 /// The position in the topic after matching all levels of `label`. It is beyond the end if no level is left.
-fn pass(label: &str, topic: &str, mut at: usize) -> Option<usize> {
+fn match_label(label: &str, topic: &str, mut at: usize) -> Option<usize> {
     for wanted in label.split('/') {
         if wanted == "#" {
             return Some(topic.len() + 1);

@@ -18,15 +18,15 @@ use foldhash::quality::RandomState;
 use level::{begins_with, first_level};
 
 use crate::chunks::Chunks;
-use crate::places::Places;
+use crate::hash_index::HashIndex;
 
 const ROOT: u32 = 0;
 const NONE: u32 = u32::MAX;
 /// Set if a child is a node, clear if it is a leaf. The other 31 bits are its position in `nodes` or `entries`. They
 /// suffice, because so many filters would take 200 GB.
-const NODE: u32 = 1 << 31;
+const NODE_BIT: u32 = 1 << 31;
 /// Set in `Entry::parent` if the filter ends at that node.
-const OWN: u32 = 1 << 31;
+const TERMINAL_BIT: u32 = 1 << 31;
 
 /// A map from topic filters to values.
 #[derive(Debug)]
@@ -34,9 +34,9 @@ pub struct Trie<V> {
     entries: Chunks<Entry<V>>,
     nodes: Vec<Node>,
     /// The first unused node. Unused nodes form a list through `parent`.
-    free: u32,
+    free_list: u32,
     /// Children by (parent, first level of their label), without those under `+` and `#`.
-    edges: Places,
+    edges: HashIndex,
     hasher: RandomState,
 }
 
@@ -44,7 +44,7 @@ pub struct Trie<V> {
 struct Entry<V> {
     filter: Arc<str>,
     /// The parent node, or with [`TERMINAL_BIT`] the node at which the filter ends.
-    home: u32,
+    parent: u32,
     /// The hash of the edge. It is stored so that a growing table need not read any text.
     hash: u32,
     value: V,
@@ -59,18 +59,28 @@ struct Node {
     /// The byte offset at which the rest of a filter begins, after this node's label.
     depth: u32,
     /// The entry whose filter ends here.
-    own: u32,
-    plus: u32,
-    multi: u32,
+    terminal: u32,
+    plus_child: u32,
+    multi_child: u32,
     /// The number of children, including those under `+` and `#`.
     children: u32,
     /// The exclusive or of all children. If only one is left, this is that child.
-    mixed: u32,
+    child_xor: u32,
 }
 
 impl Node {
     fn new(label: Box<str>, depth: u32) -> Self {
-        Self { label, parent: ROOT, hash: 0, depth, own: NONE, plus: NONE, multi: NONE, children: 0, mixed: 0 }
+        Self {
+            label,
+            parent: ROOT,
+            hash: 0,
+            depth,
+            terminal: NONE,
+            plus_child: NONE,
+            multi_child: NONE,
+            children: 0,
+            child_xor: 0,
+        }
     }
 }
 
@@ -79,8 +89,8 @@ impl<V> Default for Trie<V> {
         Self {
             entries: Chunks::default(),
             nodes: vec![Node::new("".into(), 0)],
-            free: NONE,
-            edges: Places::default(),
+            free_list: NONE,
+            edges: HashIndex::default(),
             hasher: RandomState::default(),
         }
     }
@@ -115,28 +125,28 @@ impl<V> Trie<V> {
         if let Some(known) = self.get_mut(filter) {
             return Some(std::mem::replace(known, value));
         }
-        self.place(filter, || value);
+        self.find_or_insert(filter, || value);
         None
     }
 
     /// Returns the value of a filter. Creates it with `make` if necessary.
     pub fn get_or_insert_with(&mut self, filter: &Arc<str>, make: impl FnOnce() -> V) -> &mut V {
-        let id = self.place(filter, make);
+        let id = self.find_or_insert(filter, make);
         &mut self.entries[id as usize].value
     }
 
     /// Removes a filter and returns its value.
     pub fn remove(&mut self, filter: &str) -> Option<V> {
         let id = self.find(filter)?;
-        let home = self.entries[id as usize].home;
-        if home & OWN == 0 {
+        let home = self.entries[id as usize].parent;
+        if home & TERMINAL_BIT == 0 {
             self.unlink(home, id);
         } else {
-            self.nodes[(home & !OWN) as usize].own = NONE;
+            self.nodes[(home & !TERMINAL_BIT) as usize].terminal = NONE;
         }
-        self.collapse(home & !OWN);
+        self.collapse(home & !TERMINAL_BIT);
         let value = self.take_entry(id);
-        self.give_back_memory();
+        self.shrink();
         value
     }
 
@@ -156,13 +166,13 @@ impl<V> Trie<V> {
         let (mut node, mut at) = (ROOT, 0);
         loop {
             let Some(rest) = filter.get(at..) else {
-                return Some(self.nodes[node as usize].own).filter(|own| *own != NONE);
+                return Some(self.nodes[node as usize].terminal).filter(|own| *own != NONE);
             };
             let child = self.child(node, first_level(rest))?;
-            if child & NODE == 0 {
+            if child & NODE_BIT == 0 {
                 return (self.entries[child as usize].filter.get(at..) == Some(rest)).then_some(child);
             }
-            node = child & !NODE;
+            node = child & !NODE_BIT;
             if !begins_with(rest, &self.nodes[node as usize].label) {
                 return None;
             }
@@ -173,19 +183,19 @@ impl<V> Trie<V> {
     fn child(&self, node: u32, level: &str) -> Option<u32> {
         let place = &self.nodes[node as usize];
         match level {
-            "+" => Some(place.plus).filter(|child| *child != NONE),
-            "#" => Some(place.multi).filter(|child| *child != NONE),
-            _ => self.edges.find(self.hash(node, level), |child| self.is_under(child, node, level)),
+            "+" => Some(place.plus_child).filter(|child| *child != NONE),
+            "#" => Some(place.multi_child).filter(|child| *child != NONE),
+            _ => self.edges.find(self.hash(node, level), |child| self.is_child_at(child, node, level)),
         }
     }
 
-    fn is_under(&self, child: u32, node: u32, level: &str) -> bool {
-        if child & NODE != 0 {
-            let place = &self.nodes[(child & !NODE) as usize];
+    fn is_child_at(&self, child: u32, node: u32, level: &str) -> bool {
+        if child & NODE_BIT != 0 {
+            let place = &self.nodes[(child & !NODE_BIT) as usize];
             return place.parent == node && begins_with(&place.label, level);
         }
         let entry = &self.entries[child as usize];
-        entry.home == node && begins_with(&entry.filter[self.nodes[node as usize].depth as usize..], level)
+        entry.parent == node && begins_with(&entry.filter[self.nodes[node as usize].depth as usize..], level)
     }
 
     fn hash(&self, node: u32, level: &str) -> u32 {

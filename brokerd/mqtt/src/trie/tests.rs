@@ -8,7 +8,7 @@ use proptest::prelude::*;
 use super::*;
 
 /// Matching as the specification defines it, level by level.
-fn naive(filter: &str, topic: &str) -> bool {
+fn naive_matches(filter: &str, topic: &str) -> bool {
     if topic.starts_with('$') && (filter.starts_with('+') || filter.starts_with('#')) {
         return false;
     }
@@ -44,23 +44,24 @@ fn filter() -> impl Strategy<Value = String> {
     })
 }
 
-fn found(trie: &Trie<u32>, topic: &str) -> Vec<u32> {
+fn matching_values(trie: &Trie<u32>, topic: &str) -> Vec<u32> {
     let mut found = Vec::new();
     trie.matches(topic, |value| found.push(*value));
     found.sort_unstable();
     found
 }
 
-fn check_shape<V>(trie: &Trie<V>) {
+fn check_invariants<V>(trie: &Trie<V>) {
     let mut free = 0;
-    let mut next = trie.free;
+    let mut next = trie.free_list;
     while next != NONE {
         free += 1;
         next = trie.nodes[next as usize].parent;
     }
     let live = trie.nodes.len() - free;
     assert!(live <= trie.entries.len().max(1), "{live} nodes for {} filters", trie.entries.len());
-    let wild = trie.nodes.iter().map(|node| usize::from(node.plus != NONE) + usize::from(node.multi != NONE));
+    let wild =
+        trie.nodes.iter().map(|node| usize::from(node.plus_child != NONE) + usize::from(node.multi_child != NONE));
     let children: u32 = trie.nodes.iter().map(|node| node.children).sum();
     assert_eq!(trie.edges.len() + wild.sum::<usize>(), children as usize, "a child is lost or counted twice");
 }
@@ -84,7 +85,7 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(512))]
 
     #[test]
-    fn a_storm_of_changes_leaves_what_a_plain_map_holds(
+    fn trie_matches_map_model(
         changes in prop::collection::vec(change(), 1..120),
         topics in prop::collection::vec(topic(), 1..20),
     ) {
@@ -103,7 +104,7 @@ proptest! {
                 }
                 Change::RemoveAny(_) => {}
             }
-            check_shape(&trie);
+            check_invariants(&trie);
         }
         prop_assert_eq!(trie.len(), model.len());
         for (filter, value) in &model {
@@ -111,30 +112,30 @@ proptest! {
         }
         for topic in topics {
             let mut expected: Vec<u32> =
-                model.iter().filter(|(filter, _)| naive(filter, &topic)).map(|(_, value)| *value).collect();
+                model.iter().filter(|(filter, _)| naive_matches(filter, &topic)).map(|(_, value)| *value).collect();
             expected.sort_unstable();
-            prop_assert_eq!(found(&trie, &topic), expected, "topic {:?} in {:?}", topic, model);
+            prop_assert_eq!(matching_values(&trie, &topic), expected, "topic {:?} in {:?}", topic, model);
         }
         for filter in model.into_keys() {
             trie.remove(&filter);
-            check_shape(&trie);
+            check_invariants(&trie);
         }
         prop_assert!(trie.is_empty());
-        prop_assert_eq!(found(&trie, "a/b"), Vec::<u32>::new());
+        prop_assert_eq!(matching_values(&trie, "a/b"), Vec::<u32>::new());
     }
 }
 
 #[test]
-fn a_filter_of_65535_slashes_is_held_matched_and_dropped() {
+fn deepest_filter_is_supported() {
     let deep = "/".repeat(65_535);
     let mut trie = Trie::default();
     trie.insert(&Arc::from(&*deep), 1);
     trie.insert(&Arc::from(&*format!("{}#", &deep[1..])), 2);
     trie.insert(&Arc::from(&*["+"; 32_768].join("/")), 3);
-    assert_eq!(found(&trie, &deep), [1, 2]);
-    assert_eq!(found(&trie, &deep[..32_767]), [3]);
+    assert_eq!(matching_values(&trie, &deep), [1, 2]);
+    assert_eq!(matching_values(&trie, &deep[..32_767]), [3]);
     assert_eq!(trie.remove(&deep), Some(1));
-    assert_eq!(found(&trie, &deep), [2]);
+    assert_eq!(matching_values(&trie, &deep), [2]);
     // One node for each level is the worst case for filters of this length.
     for end in 0..1_000 {
         trie.insert(&Arc::from(&deep[..end]), 4);
@@ -143,7 +144,7 @@ fn a_filter_of_65535_slashes_is_held_matched_and_dropped() {
 }
 
 #[test]
-fn memory_comes_back_when_filters_go() {
+fn removing_filters_frees_memory() {
     let mut trie = Trie::default();
     let filters: Vec<Arc<str>> = (0..20_000).map(|i| format!("a/{}/+/{}", i / 4, i % 4).into()).collect();
     for filter in &filters {
@@ -160,7 +161,7 @@ fn memory_comes_back_when_filters_go() {
 }
 
 #[test]
-fn a_walk_from_the_end_meets_all_that_stay_though_others_go() {
+fn reverse_iteration_survives_removals() {
     let mut trie = Trie::default();
     for i in 0..500_u32 {
         trie.insert(&format!("a/{i}/+").into(), i);

@@ -18,7 +18,7 @@ fn read(version: mqtt::Version, frame_bytes: &[u8]) -> Result<(), Violation> {
 }
 
 #[test]
-fn valid_packets_are_taken() {
+fn valid_packets_are_accepted() {
     for (versions, clause, what, text) in VALID {
         for &version in *versions {
             assert_eq!(read(version, &bytes(text)), Ok(()), "{version:?} {clause}: {what}: {text}");
@@ -27,7 +27,7 @@ fn valid_packets_are_taken() {
 }
 
 #[test]
-fn invalid_packets_are_refused_by_name() {
+fn invalid_packets_report_their_violation() {
     for (versions, clause, what, text, violation) in INVALID_V3.iter().chain(INVALID_V5) {
         for &version in *versions {
             assert_eq!(read(version, &bytes(text)), Err(*violation), "{version:?} {clause}: {what}: {text}");
@@ -36,7 +36,7 @@ fn invalid_packets_are_refused_by_name() {
 }
 
 #[test]
-fn valid_connects_are_taken_for_their_version() {
+fn valid_connects_report_their_version() {
     for (clause, what, text, version) in CONNECT_VALID {
         let frame_bytes = bytes(text);
         assert_eq!(
@@ -63,7 +63,7 @@ fn invalid_first_packets_are_answered() {
 }
 
 #[test]
-fn a_part_of_a_valid_packet_is_incomplete_and_never_an_error() {
+fn partial_packet_is_incomplete() {
     let later = VALID.iter().flat_map(|row| row.0.iter().map(move |&version| (Some(version), row.3)));
     for (version, text) in later.chain(CONNECT_VALID.iter().map(|row| (None, row.2))) {
         let frame_bytes = bytes(text);
@@ -79,7 +79,7 @@ fn a_part_of_a_valid_packet_is_incomplete_and_never_an_error() {
 }
 
 #[test]
-fn what_follows_a_packet_is_not_part_of_it() {
+fn frame_excludes_following_bytes() {
     let mut two = bytes("30 <'a' 31>");
     let len = two.len();
     two.extend(bytes("E0 <>"));
@@ -97,7 +97,7 @@ fn size_limit_includes_the_header() {
 }
 
 #[test]
-fn user_properties_have_a_limit_in_every_packet_and_in_a_will() {
+fn user_property_limit_applies_everywhere() {
     let limits = mqtt::codec::Limits { max_user_properties: 2, ..LIMITS };
     let (two, three) = ("26 'k' 'v'".repeat(2), "26 'k' 'v'".repeat(3));
     for packet in [
@@ -127,7 +127,7 @@ fn user_properties_have_a_limit_in_every_packet_and_in_a_will() {
 }
 
 #[test]
-fn long_form_length_is_refused_in_5_only() {
+fn non_minimal_length_is_refused_in_v5() {
     let packet = bytes("C0 8000");
     let whole = Ok(Framed::Packet { len: 3 });
     for (version, framed, decoded) in [
@@ -141,7 +141,7 @@ fn long_form_length_is_refused_in_5_only() {
 }
 
 #[test]
-fn each_violation_has_the_reason_code_of_its_kind() {
+fn violations_map_to_reason_codes() {
     for (violation, reason) in [
         (Violation::Truncated, ReasonCode::MalformedPacket),
         (Violation::TrailingBytes, ReasonCode::MalformedPacket),

@@ -18,7 +18,7 @@ fn connect_defaults_follow_the_specification() {
 }
 
 #[test]
-fn a_connect_has_its_fields() {
+fn connect_fields_are_decoded() {
     let text = "10 <'MQTT' 05 F6 001E <11 00000001 21 0014 27 00010000 22 000A 19 01 17 00 26 'k' 'v' 15 'M' 16 (01)> \
                 'c' <18 00000005 02 00000007> 'w' (00) 'u' (FF)>";
     let packet = bytes(text);
@@ -36,7 +36,7 @@ fn a_connect_has_its_fields() {
 }
 
 #[test]
-fn present_but_empty_is_not_absent() {
+fn empty_credentials_differ_from_absent() {
     let packet = bytes("10 <'MQTT' 04 C2 0000 'c' '' ()>");
     let connect = decode_connect(&packet, &LIMITS).unwrap();
     assert_eq!((connect.username, connect.password), (Some(""), Some(&[][..])));
@@ -60,7 +60,7 @@ fn refused_connect_names_its_client() {
 }
 
 #[test]
-fn a_bridge_of_3x_says_so_in_its_protocol_level() {
+fn v3_bridge_bit_is_decoded() {
     for (text, is_bridge) in [
         ("10 <'MQTT' 84 02 003C 'c'>", true),
         ("10 <'MQIsdp' 83 02 003C 'c'>", true),
@@ -92,7 +92,7 @@ fn subscription_options_are_read_bit_by_bit() {
 }
 
 #[test]
-fn disconnect_and_auth_have_their_fields_in_short_and_long_form() {
+fn disconnect_and_auth_fields_are_decoded() {
     let read = |text: &str| {
         let packet = bytes(text);
         match decode(Version::V5, &packet, &LIMITS) {
@@ -112,7 +112,7 @@ fn disconnect_and_auth_have_their_fields_in_short_and_long_form() {
 }
 
 #[test]
-fn a_publish_fits_in_a_cache_line_and_a_bit() {
+fn packet_type_stays_within_96_bytes() {
     // The decoder returns a `Packet` by value for each message, so its size must not grow unnoticed.
     assert!(size_of::<Packet<'_>>() <= 96, "{}", size_of::<Packet<'_>>());
 }

@@ -8,7 +8,7 @@ use mqtt::packet::Packet;
 use crate::LIMITS;
 use crate::data::{CONNECT_INVALID, CONNECT_VALID, INVALID_V3, INVALID_V5, VALID};
 use crate::notation::bytes;
-use crate::{oracle, third};
+use crate::{oracle, proto_oracle};
 
 /// Decodes every valid packet with another codec, and returns a line for each difference.
 fn differences(differs: fn(Version, &[u8], &Packet<'_>) -> Option<String>) -> Vec<String> {
@@ -31,31 +31,32 @@ fn differences(differs: fn(Version, &[u8], &Packet<'_>) -> Option<String>) -> Ve
 }
 
 #[test]
-fn mqttbytes_reads_each_valid_packet_as_we_do() {
+fn valid_packets_agree_with_mqttbytes() {
     let differences = differences(oracle::differs);
     assert!(differences.is_empty(), "{}", differences.join("\n\n"));
 }
 
 #[test]
-fn mqtt_proto_reads_each_valid_packet_as_we_do() {
-    let differences = differences(third::differs);
+fn valid_packets_agree_with_mqtt_proto() {
+    let differences = differences(proto_oracle::differs);
     assert!(differences.is_empty(), "{}", differences.join("\n\n"));
 }
 
 /// mqtt-proto accepts some packets that we refuse. Each row of the corpus names the clause that justifies our refusal.
 #[test]
-fn stricter_than_mqtt_proto_only_by_clause() {
+fn mqtt_proto_accepts_known_invalid_packets() {
     let mut taken = Vec::new();
     for (versions, clause, what, text, _) in INVALID_V3.iter().chain(INVALID_V5) {
         for &version in *versions {
             assert!(decode(version, &bytes(text), &LIMITS).is_err(), "{clause}: {what}");
-            if third::takes(version, &bytes(text)) {
+            if proto_oracle::accepts(version, &bytes(text)) {
                 taken.push(format!("{version:?} {clause}: {what}"));
             }
         }
     }
     for (clause, what, text, _, _) in CONNECT_INVALID {
-        let takes = [Version::V311, Version::V5].into_iter().any(|version| third::takes(version, &bytes(text)));
+        let takes =
+            [Version::V311, Version::V5].into_iter().any(|version| proto_oracle::accepts(version, &bytes(text)));
         taken.extend(takes.then(|| format!("{clause}: {what}")));
     }
     assert_eq!(taken.len(), 92, "{}", taken.join("\n"));

@@ -41,7 +41,7 @@ fn connack_3x_has_two_bytes() {
 }
 
 #[test]
-fn connack_of_5_without_properties_still_has_their_length() {
+fn v5_connack_always_has_property_length() {
     let out = written(|out| connack(out, Version::V5, &ConnAck::new(ReasonCode::Success, true), None));
     assert_eq!(out, Some(bytes("20 <01 00 <>>")));
     let out = written(|out| connack(out, Version::V5, &ConnAck::new(ReasonCode::ServerBusy, true), None));
@@ -49,7 +49,7 @@ fn connack_of_5_without_properties_still_has_their_length() {
 }
 
 #[test]
-fn connack_of_5_has_the_codes_of_its_table_and_no_other() {
+fn v5_connack_uses_only_allowed_codes() {
     for reason in codes() {
         let out = written(|out| connack(out, Version::V5, &ConnAck::new(reason, false), None)).unwrap();
         let in_table = matches!(reason as u8, 0 | 0x80..=0x8A | 0x8C | 0x90 | 0x95 | 0x97 | 0x99..=0x9D | 0x9F);
@@ -59,7 +59,7 @@ fn connack_of_5_has_the_codes_of_its_table_and_no_other() {
 }
 
 #[test]
-fn connack_of_5_states_each_property_that_is_given() {
+fn v5_connack_encodes_all_properties() {
     let full = ConnAck {
         assigned_client_id: Some("auto-1"),
         server_keep_alive: Some(60),
@@ -132,7 +132,7 @@ fn reason_string_is_dropped_before_packet() {
 }
 
 #[test]
-fn a_client_that_is_sent_elsewhere_is_told_where_if_that_fits() {
+fn redirect_includes_server_reference_that_fits() {
     let sent = |reference, limit| written(|out| redirect(out, ReasonCode::UseAnotherServer, reference, limit));
     assert_eq!(sent(Some("b2:1883"), None), Some(bytes("E0 <9C <1C 'b2:1883'>>")));
     assert_eq!(sent(Some("b2:1883"), Some(14)), Some(bytes("E0 <9C <1C 'b2:1883'>>")));
@@ -167,24 +167,24 @@ fn suback_codes_depend_on_version() {
         VERSIONS.iter().zip(["90 <000A 00010280>", "90 <000A 00010280>", "90 <000A <> 00010287>"])
     {
         let mut out = Vec::new();
-        assert!(suback(&mut out, silent(*version), id(10), &codes));
+        assert!(suback(&mut out, without_reasons(*version), id(10), &codes));
         assert_eq!(out, bytes(expected), "{version:?}");
         assert!(if *version == Version::V5 { read_v5(&out).is_ok() } else { read_v4(&out).is_ok() });
     }
     for code in self::codes().filter(|code| code.is_error()) {
         let mut out = Vec::new();
-        suback(&mut out, silent(Version::V5), id(1), &[code]);
+        suback(&mut out, without_reasons(Version::V5), id(1), &[code]);
         let in_table = matches!(code as u8, 0x83 | 0x87 | 0x8F | 0x91 | 0x97 | 0x9E | 0xA1 | 0xA2);
         assert_eq!(out[5], if in_table { code as u8 } else { 0x80 }, "{code:?}");
     }
 }
 
 #[test]
-fn unsuback_has_a_code_for_each_filter_in_5_and_none_in_3x() {
+fn unsuback_has_codes_only_in_v5() {
     let codes = [ReasonCode::Success, ReasonCode::NoSubscriptionExisted, ReasonCode::NotAuthorized, ReasonCode::Banned];
     for (version, expected) in VERSIONS.iter().zip(["B0 <FFFF>", "B0 <FFFF>", "B0 <FFFF <> 00118780>"]) {
         let mut out = Vec::new();
-        assert!(unsuback(&mut out, silent(*version), id(65_535), &codes));
+        assert!(unsuback(&mut out, without_reasons(*version), id(65_535), &codes));
         assert_eq!(out, bytes(expected), "{version:?}");
         assert!(if *version == Version::V5 { read_v5(&out).is_ok() } else { read_v4(&out).is_ok() });
     }
@@ -205,12 +205,12 @@ fn pingresp_and_auth_are_written() {
     assert_eq!(written(|out| auth(out, &done, Some(11))), None, "more than the client takes");
 }
 
-const fn silent(version: Version) -> Recipient {
+const fn without_reasons(version: Version) -> Recipient {
     Recipient { wants_reasons: false, ..Recipient::of(version) }
 }
 
 #[test]
-fn an_error_is_explained_to_who_wants_it_and_has_room_for_it() {
+fn reason_string_respects_client_limits() {
     let full = Recipient::of(Version::V5);
     let limited = |maximum_packet_size| Recipient { maximum_packet_size, ..full };
     let error = ReasonCode::NotAuthorized;
@@ -225,7 +225,7 @@ fn an_error_is_explained_to_who_wants_it_and_has_room_for_it() {
     assert!(read_v5(&long).is_ok());
     assert_eq!(acked(limited(length), error), long);
     assert_eq!(acked(limited(length - 1), error), bytes("40 <0102 87>"));
-    assert_eq!(acked(silent(Version::V5), error), bytes("40 <0102 87>"));
+    assert_eq!(acked(without_reasons(Version::V5), error), bytes("40 <0102 87>"));
     assert_eq!(acked(full, ReasonCode::Success), bytes("40 <0102>"));
     assert_eq!(acked(full, ReasonCode::NoMatchingSubscribers), bytes("40 <0102 10>"));
     assert_eq!(acked(Recipient::of(Version::V311), error), bytes("40 <0102>"));
@@ -246,14 +246,14 @@ fn an_error_is_explained_to_who_wants_it_and_has_room_for_it() {
         assert_eq!(put(limited(length), &codes), Some(long));
         assert_eq!(put(limited(length - 1), &codes), Some(short.clone()));
         assert_eq!(put(limited(8), &codes), Some(short.clone()));
-        assert_eq!(put(silent(Version::V5), &codes), Some(short));
+        assert_eq!(put(without_reasons(Version::V5), &codes), Some(short));
         assert_eq!(put(limited(7), &codes), None);
         assert!(codes_fit(limited(8), 3) && !codes_fit(limited(7), 3));
     }
 }
 
 #[test]
-fn every_reason_has_a_short_text_of_its_own() {
+fn reason_texts_are_short_and_distinct() {
     let mut seen = std::collections::BTreeSet::new();
     for reason in codes() {
         assert!((4..=60).contains(&reason.text().len()), "{reason:?}: {}", reason.text());
@@ -268,8 +268,8 @@ fn acks_have_their_shortest_form() {
     for (kind, first) in [(PubAck, "40"), (PubRec, "50"), (PubRel, "62"), (PubComp, "70")] {
         for version in VERSIONS {
             let mut out = Vec::new();
-            ack(&mut out, silent(version), kind, id(258), ReasonCode::Success);
-            ack(&mut out, silent(version), kind, id(258), error);
+            ack(&mut out, without_reasons(version), kind, id(258), ReasonCode::Success);
+            ack(&mut out, without_reasons(version), kind, id(258), error);
             let second = if version == Version::V5 { "<0102 92>" } else { "<0102>" };
             assert_eq!(out, bytes(&format!("{first} <0102> {first} {second}")), "{version:?} {kind:?}");
         }
@@ -309,7 +309,7 @@ fn publish_properties_depend_on_version() {
 }
 
 #[test]
-fn a_publish_that_mqtt_cannot_carry_is_not_begun() {
+fn unencodable_publish_writes_nothing() {
     let good = PublishOut { topic: b"a", ..PublishOut::default() };
     let long_topic = vec![b'a'; 65_536];
     let payload = vec![0; MAX_PACKET_LEN - 5 - 3 + 1];

@@ -13,11 +13,11 @@ use proptest::prelude::*;
 
 use crate::LIMITS;
 use crate::generated::{data, id, text, v3_connect, v3_packet, v5_acks, v5_connect, v5_others, v5_publish};
-use crate::third;
+use crate::proto_oracle;
 
 proptest! {
     #[test]
-    fn what_mqtt_proto_writes_in_5_we_read_to_equal_fields(
+    fn decodes_v5_packets_from_mqtt_proto(
         theirs in prop_oneof![v5_publish(), v5_acks(), v5_others(), v5_connect()]
     ) {
         let bytes = theirs.encode().unwrap();
@@ -25,11 +25,11 @@ proptest! {
             v5::Packet::Connect(_) => decode_connect(bytes.as_ref(), &LIMITS).map(|connect| Packet::Connect(connect.into())).unwrap(),
             _ => decode(Version::V5, bytes.as_ref(), &LIMITS).unwrap(),
         };
-        prop_assert_eq!(third::as_v5(&ours), theirs);
+        prop_assert_eq!(proto_oracle::as_v5(&ours), theirs);
     }
 
     #[test]
-    fn what_mqtt_proto_writes_in_3_we_read_to_equal_fields(
+    fn decodes_v3_packets_from_mqtt_proto(
         theirs in prop_oneof![3 => v3_packet(), 1 => v3_connect()], is_31: bool
     ) {
         let bytes = theirs.encode().unwrap();
@@ -38,11 +38,11 @@ proptest! {
             v3::Packet::Connect(_) => decode_connect(bytes.as_ref(), &LIMITS).map(|connect| Packet::Connect(connect.into())).unwrap(),
             _ => decode(version, bytes.as_ref(), &LIMITS).unwrap(),
         };
-        prop_assert_eq!(third::as_v3(&ours), theirs);
+        prop_assert_eq!(proto_oracle::as_v3(&ours), theirs);
     }
 
     #[test]
-    fn a_publish_that_we_write_mqtt_proto_reads_to_equal_fields(
+    fn mqtt_proto_decodes_our_publish(
         theirs in v5_publish(), subscription_id in option::of(1..=268_435_455_u32)
     ) {
         let v5::Packet::Publish(mut theirs) = theirs else { unreachable!() };
@@ -81,7 +81,7 @@ proptest! {
     }
 
     #[test]
-    fn an_ack_that_we_write_mqtt_proto_reads_to_equal_fields(
+    fn mqtt_proto_decodes_our_acks(
         id in id(), (failed, wants_reasons) in any::<(bool, bool)>(), kind in 0..4_usize
     ) {
         let kind = [AckKind::PubAck, AckKind::PubRec, AckKind::PubRel, AckKind::PubComp][kind];
@@ -92,12 +92,12 @@ proptest! {
             let mut out = Vec::new();
             ack(&mut out, Recipient { wants_reasons, ..Recipient::of(version) }, kind, id, reason);
             let packet = decode(version, &out, &LIMITS).unwrap();
-            prop_assert_eq!(third::differs(version, &out, &packet), None);
+            prop_assert_eq!(proto_oracle::differs(version, &out, &packet), None);
         }
     }
 
     #[test]
-    fn a_connack_that_we_write_mqtt_proto_reads_to_equal_fields(
+    fn mqtt_proto_decodes_our_connack(
         (session_present, numbers) in any::<(bool, [Option<u16>; 3])>(),
         (expiry, size, flags) in any::<(Option<u32>, Option<u32>, [Option<bool>; 4])>(),
         (client_id, response, method, data) in (option::of(text()), option::of(text()), option::of(text()), option::of(data())),
@@ -124,7 +124,7 @@ proptest! {
         let properties = v5::ConnackProperties {
             session_expiry_interval: sent.session_expiry,
             receive_max: sent.receive_maximum,
-            max_qos: sent.maximum_qos.map(third::qos),
+            max_qos: sent.maximum_qos.map(proto_oracle::qos),
             retain_available: sent.retain_available,
             max_packet_size: sent.maximum_packet_size,
             assigned_client_id: client_id.clone(),
@@ -143,7 +143,7 @@ proptest! {
     }
 
     #[test]
-    fn answers_that_we_write_mqtt_proto_reads_to_equal_fields(
+    fn mqtt_proto_decodes_our_v5_responses(
         id in id(), codes in vec(0..3_usize, 1..5), wants_reasons: bool, reason in option::of("[a-z]{1,20}"), method in text(), data in option::of(data())
     ) {
         use v5::{SubscribeReasonCode as S, UnsubscribeReasonCode as U};
@@ -156,12 +156,12 @@ proptest! {
         prop_assert!(suback(&mut out, to, id, &pick(granted)));
         let topics: Vec<S> = codes.iter().map(|code| [S::GrantedQoS0, S::GrantedQoS2, S::NotAuthorized][*code]).collect();
         let Ok(Some(v5::Packet::Suback(read))) = v5::Packet::decode(&out) else { panic!("{out:02x?}") };
-        prop_assert_eq!((read.pid, read.topics, read.properties.reason_string.is_some()), (third::pid(id), topics, explains));
+        prop_assert_eq!((read.pid, read.topics, read.properties.reason_string.is_some()), (proto_oracle::pid(id), topics, explains));
         out.clear();
         prop_assert!(unsuback(&mut out, to, id, &pick(gone)));
         let topics: Vec<U> = codes.iter().map(|code| [U::Success, U::NoSubscriptionExisted, U::NotAuthorized][*code]).collect();
         let Ok(Some(v5::Packet::Unsuback(read))) = v5::Packet::decode(&out) else { panic!("{out:02x?}") };
-        prop_assert_eq!((read.pid, read.topics, read.properties.reason_string.is_some()), (third::pid(id), topics, explains));
+        prop_assert_eq!((read.pid, read.topics, read.properties.reason_string.is_some()), (proto_oracle::pid(id), topics, explains));
         out.clear();
         prop_assert!(disconnect(&mut out, Version::V5, ReasonCode::SessionTakenOver, reason.as_deref(), None));
         let mut expected = v5::Disconnect::new(v5::DisconnectReasonCode::SessionTakenOver);
@@ -177,7 +177,7 @@ proptest! {
 }
 
 #[test]
-fn answers_in_3_mqtt_proto_reads_to_equal_fields() {
+fn mqtt_proto_decodes_our_v3_responses() {
     use v3::SubscribeReturnCode as Code;
     let id = PacketId::new(770).unwrap();
     let codes = [ReasonCode::Success, ReasonCode::GrantedQos1, ReasonCode::GrantedQos2, ReasonCode::QuotaExceeded];
@@ -185,10 +185,10 @@ fn answers_in_3_mqtt_proto_reads_to_equal_fields() {
     for version in [Version::V31, Version::V311] {
         let mut out = Vec::new();
         suback(&mut out, Recipient::of(version), id, &codes);
-        assert_eq!(v3::Packet::decode(&out), Ok(Some(v3::Suback::new(third::pid(id), topics.clone()).into())));
+        assert_eq!(v3::Packet::decode(&out), Ok(Some(v3::Suback::new(proto_oracle::pid(id), topics.clone()).into())));
         out.clear();
         unsuback(&mut out, Recipient::of(version), id, &codes);
-        assert_eq!(v3::Packet::decode(&out), Ok(Some(v3::Packet::Unsuback(third::pid(id)))));
+        assert_eq!(v3::Packet::decode(&out), Ok(Some(v3::Packet::Unsuback(proto_oracle::pid(id)))));
         out.clear();
         connack(&mut out, version, &ConnAck::new(ReasonCode::NotAuthorized, true), None);
         let refused = v3::Connack::new(false, v3::ConnectReturnCode::NotAuthorized);

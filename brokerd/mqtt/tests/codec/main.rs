@@ -11,8 +11,8 @@ mod generated;
 mod mutants;
 mod notation;
 mod oracle;
+mod proto_oracle;
 mod round_trip;
-mod third;
 
 use mqtt::codec::Limits;
 

@@ -8,7 +8,7 @@ use mqtt::codec::{PublishOut, Recipient, publish, publish_len};
 use mqtt::packet::{Packet, Properties};
 
 use crate::data::every_frame;
-use crate::{LIMITS, notation, oracle, third};
+use crate::{LIMITS, notation, oracle, proto_oracle};
 
 const VERSIONS: [Option<Version>; 4] = [None, Some(Version::V31), Some(Version::V311), Some(Version::V5)];
 /// Lengths, flags, identifiers and UTF-8 bytes that often reveal faults in decoders.
@@ -52,7 +52,7 @@ fn mutate(random: &mut Random, frame: &mut Vec<u8>, other: &[u8]) {
 }
 
 /// Corrects the length of the body, so that not all mutants fail at the header.
-fn mend_length(frame: &mut Vec<u8>) {
+fn fix_length(frame: &mut Vec<u8>) {
     let header = 1 + frame.iter().skip(1).take_while(|&&byte| byte >= 0x80).count() + 1;
     if header <= frame.len() {
         let body = frame.split_off(header);
@@ -64,7 +64,7 @@ fn mend_length(frame: &mut Vec<u8>) {
 
 #[derive(Debug, Default, PartialEq, Eq)]
 struct Counts {
-    taken: usize,
+    accepted: usize,
     refused: usize,
     incomplete: usize,
 }
@@ -83,7 +83,7 @@ fn run(seed: u64, count: usize) -> Counts {
             mutate(&mut random, &mut mutant, other);
         }
         if random.below(2) == 0 {
-            mend_length(&mut mutant);
+            fix_length(&mut mutant);
         }
         match frame(&mutant, version, &LIMITS) {
             Err(_) => counts.refused += 1,
@@ -93,7 +93,11 @@ fn run(seed: u64, count: usize) -> Counts {
             }
             Ok(Framed::Packet { len }) => {
                 assert!((2..=mutant.len()).contains(&len), "{len} of {mutant:02x?}");
-                *(if read(version, &mutant[..len]) { &mut counts.taken } else { &mut counts.refused }) += 1;
+                *(if decode_and_compare(version, &mutant[..len]) {
+                    &mut counts.accepted
+                } else {
+                    &mut counts.refused
+                }) += 1;
             }
         }
         // An incomplete packet or a wrong length must not cause a panic either.
@@ -102,7 +106,7 @@ fn run(seed: u64, count: usize) -> Counts {
     counts
 }
 
-fn read(version: Option<Version>, frame: &[u8]) -> bool {
+fn decode_and_compare(version: Option<Version>, frame: &[u8]) -> bool {
     let (version, packet) = match version {
         None => match decode_connect(frame, &LIMITS) {
             Ok(connect) => (connect.version, Packet::Connect(Box::new(connect))),
@@ -116,14 +120,14 @@ fn read(version: Option<Version>, frame: &[u8]) -> bool {
     if let Some(difference) = oracle::differs(version, frame, &packet) {
         panic!("{version:?} {frame:02x?}\n{difference}");
     }
-    if let Some(difference) = third::differs(version, frame, &packet) {
+    if let Some(difference) = proto_oracle::differs(version, frame, &packet) {
         panic!("{version:?} {frame:02x?}\n{difference}");
     }
     check_properties(&packet);
-    if let Some(again) = write(version, frame, &packet) {
+    if let Some(again) = reencode(version, frame, &packet) {
         // 3.x may encode its length in more bytes than necessary, but we always use the shortest form.
         let mut shortest = frame.to_vec();
-        mend_length(&mut shortest);
+        fix_length(&mut shortest);
         assert_eq!(again, shortest, "{version:?} {packet:?}");
     }
     true
@@ -131,7 +135,7 @@ fn read(version: Option<Version>, frame: &[u8]) -> bool {
 
 /// Encodes a packet again if that must reproduce every byte: PUBLISH with a topic, and acknowledgements in their
 /// shortest form.
-fn write(version: Version, frame: &[u8], packet: &Packet<'_>) -> Option<Vec<u8>> {
+fn reencode(version: Version, frame: &[u8], packet: &Packet<'_>) -> Option<Vec<u8>> {
     let mut out = Vec::new();
     match packet {
         Packet::Publish(from) if !from.topic.is_empty() => {
@@ -227,5 +231,5 @@ fn mutants_agree_with_mqttbytes() {
     let counts = run(seed, count);
     println!("seed {seed}: {counts:?}");
     // The test proves nothing if all mutants fail, or all pass.
-    assert!(counts.taken > count / 50 && counts.refused > count / 4 && counts.incomplete > count / 50, "{counts:?}");
+    assert!(counts.accepted > count / 50 && counts.refused > count / 4 && counts.incomplete > count / 50, "{counts:?}");
 }

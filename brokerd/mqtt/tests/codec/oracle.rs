@@ -125,24 +125,24 @@ fn as_v5(packet: &Packet<'_>) -> v5::Packet {
         Packet::Subscribe(subscribe) => v5::Packet::Subscribe(v5::Subscribe {
             pkid: subscribe.packet_id.get(),
             filters: subscribe.filters().map(v5_filter).collect(),
-            properties: some(subscribe.properties).map(|properties| v5::SubscribeProperties {
+            properties: non_empty(subscribe.properties).map(|properties| v5::SubscribeProperties {
                 id: subscribe.subscription_id.map(|id| id as usize),
-                user_properties: users(properties),
+                user_properties: user_props(properties),
             }),
         }),
         Packet::Unsubscribe(unsubscribe) => v5::Packet::Unsubscribe(v5::Unsubscribe {
             pkid: unsubscribe.packet_id.get(),
             filters: unsubscribe.filters().map(str::to_owned).collect(),
-            properties: some(unsubscribe.properties)
-                .map(|properties| v5::UnsubscribeProperties { user_properties: users(properties) }),
+            properties: non_empty(unsubscribe.properties)
+                .map(|properties| v5::UnsubscribeProperties { user_properties: user_props(properties) }),
         }),
         Packet::PingReq => v5::Packet::PingReq,
         Packet::Disconnect(disconnect) => v5::Packet::Disconnect(v5::Disconnect {
             reason_code: v5::DisconnectReasonCode::try_from(disconnect.reason as u8).unwrap(),
-            properties: some(disconnect.properties).map(|properties| v5::DisconnectProperties {
+            properties: non_empty(disconnect.properties).map(|properties| v5::DisconnectProperties {
                 session_expiry_interval: disconnect.session_expiry,
                 reason_string: reason_string(properties),
-                user_properties: users(properties),
+                user_properties: user_props(properties),
                 server_reference: None,
             }),
         }),
@@ -150,7 +150,7 @@ fn as_v5(packet: &Packet<'_>) -> v5::Packet {
     }
 }
 
-fn some(properties: Properties<'_>) -> Option<Properties<'_>> {
+fn non_empty(properties: Properties<'_>) -> Option<Properties<'_>> {
     (!properties.as_bytes().is_empty()).then_some(properties)
 }
 
@@ -158,7 +158,7 @@ pub(crate) fn find<T>(properties: Properties<'_>, pick: impl Fn(Property<'_>) ->
     properties.iter().find_map(pick)
 }
 
-pub(crate) fn users(properties: Properties<'_>) -> Vec<(String, String)> {
+pub(crate) fn user_props(properties: Properties<'_>) -> Vec<(String, String)> {
     let user = |property| match property {
         Property::User(name, value) => Some((name.to_owned(), value.to_owned())),
         _ => None,
@@ -173,7 +173,7 @@ pub(crate) fn reason_string(properties: Properties<'_>) -> Option<String> {
     })
 }
 
-pub(crate) fn format(properties: Properties<'_>) -> Option<u8> {
+pub(crate) fn payload_format(properties: Properties<'_>) -> Option<u8> {
     find(properties, |property| match property {
         Property::PayloadFormat(is_text) => Some(u8::from(is_text)),
         _ => None,
@@ -208,13 +208,13 @@ fn v5_publish(publish: &Publish<'_>) -> v5::Publish {
         retain: publish.retain,
         topic: publish.topic.to_owned(),
         pkid: publish.packet_id.map_or(0, |id| id.get()),
-        properties: some(publish.properties).map(|properties| v5::PublishProperties {
-            payload_format_indicator: format(properties),
+        properties: non_empty(publish.properties).map(|properties| v5::PublishProperties {
+            payload_format_indicator: payload_format(properties),
             message_expiry_interval: publish.expiry,
             topic_alias: publish.topic_alias,
             response_topic: response_topic(properties),
             correlation_data: correlation_data(properties),
-            user_properties: users(properties),
+            user_properties: user_props(properties),
             subscription_identifiers: Vec::new(),
             content_type: content_type(properties),
         }),
@@ -231,7 +231,7 @@ fn v5_connect(connect: &Connect<'_>) -> v5::Connect {
         clean_session: connect.clean_start,
         last_will: connect.will.as_ref().map(v5_will),
         login: login(connect).map(|(username, password)| v5::Login { username, password }),
-        properties: some(connect.properties).map(|properties| v5::ConnectProperties {
+        properties: non_empty(connect.properties).map(|properties| v5::ConnectProperties {
             session_expiry_interval: connect.session_expiry,
             receive_maximum: find(properties, |property| match property {
                 Property::ReceiveMaximum(maximum) => Some(maximum),
@@ -250,7 +250,7 @@ fn v5_connect(connect: &Connect<'_>) -> v5::Connect {
                 Property::RequestProblemInformation(wanted) => Some(wanted),
                 _ => None,
             }),
-            user_properties: users(properties),
+            user_properties: user_props(properties),
             authentication_method: connect.authentication_method.map(str::to_owned),
             authentication_data: connect.authentication_data.map(Bytes::copy_from_slice),
         }),
@@ -263,17 +263,17 @@ fn v5_will(will: &Will<'_>) -> v5::LastWill {
         message: Bytes::copy_from_slice(will.payload),
         qos: qos(will.qos),
         retain: will.retain,
-        properties: some(will.properties).map(|properties| v5::WillProperties {
+        properties: non_empty(will.properties).map(|properties| v5::WillProperties {
             delay_interval: find(properties, |property| match property {
                 Property::WillDelay(seconds) => Some(seconds),
                 _ => None,
             }),
-            payload_format_indicator: format(properties),
+            payload_format_indicator: payload_format(properties),
             message_expiry_interval: will.expiry,
             content_type: content_type(properties),
             response_topic: response_topic(properties),
             correlation_data: correlation_data(properties),
-            user_properties: users(properties),
+            user_properties: user_props(properties),
         }),
     }
 }
@@ -300,9 +300,9 @@ fn v5_ack(ack: &Ack<'_>) -> v5::Packet {
             v5::Packet::$packet(v5::$packet {
                 pkid: ack.packet_id.get(),
                 reason: $reason,
-                properties: some(ack.properties).map(|properties| v5::$properties {
+                properties: non_empty(ack.properties).map(|properties| v5::$properties {
                     reason_string: reason_string(properties),
-                    user_properties: users(properties),
+                    user_properties: user_props(properties),
                 }),
             })
         };

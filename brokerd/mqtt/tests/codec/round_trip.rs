@@ -49,7 +49,7 @@ fn forwarded() -> impl Strategy<Value = Vec<Vec<u8>>> {
 
 proptest! {
     #[test]
-    fn a_publish_comes_back_as_it_was(
+    fn publish_round_trips(
         version in version(),
         (qos, dup, retain) in (qos(), any::<bool>(), any::<bool>()),
         topic in "[^\0+#]{1,40}",
@@ -91,7 +91,7 @@ proptest! {
     }
 
     #[test]
-    fn what_is_not_passed_on_is_cut_out_wherever_it_stands(
+    fn unforwarded_properties_are_stripped_anywhere(
         mut properties in forwarded(),
         (expiry_at, alias_at) in (any::<prop::sample::Index>(), any::<prop::sample::Index>()),
     ) {
@@ -111,7 +111,7 @@ proptest! {
     }
 
     #[test]
-    fn an_ack_comes_back_as_it_was(
+    fn ack_round_trips(
         version in version(),
         kind in prop_oneof![Just(AckKind::PubAck), Just(AckKind::PubRec), Just(AckKind::PubRel), Just(AckKind::PubComp)],
         id in 1..=u16::MAX,
@@ -149,7 +149,7 @@ proptest! {
 }
 
 #[test]
-fn a_property_between_those_that_are_cut_out_is_borrowed() {
+fn contiguous_forwarded_properties_are_borrowed() {
     let packet = bytes("30 <'t' <23 0001 26 'k' 'v' 26 'l' 'w' 02 00000001>>");
     let Ok(Packet::Publish(read)) = decode(Version::V5, &packet, &LIMITS) else { panic!() };
     assert!(matches!(forwardable(read.properties), Cow::Borrowed(run) if run == bytes("26 'k' 'v' 26 'l' 'w'")));

@@ -16,15 +16,15 @@ pub(super) const ALL: &[Function] = &[
     plain("map", 1..=1, map),
     plain("map_new", 0..=0, |_| Value::object(Vec::new())),
     plain("map_size", 1..=1, |call| Ok(Value::count(map(call)?.as_object()?.len()))),
-    plain("map_keys", 1..=1, |call| listed(call, |(key, _)| Ok(Value::Text(key)))),
-    plain("map_values", 1..=1, |call| listed(call, |(_, value)| Ok(value))),
+    plain("map_keys", 1..=1, |call| map_entries(call, |(key, _)| Ok(Value::Text(key)))),
+    plain("map_values", 1..=1, |call| map_entries(call, |(_, value)| Ok(value))),
     plain("map_to_entries", 1..=1, |call| {
-        listed(call, |(key, value)| Value::object(vec![("key".into(), Value::Text(key)), ("value".into(), value)]))
+        map_entries(call, |(key, value)| Value::object(vec![("key".into(), Value::Text(key)), ("value".into(), value)]))
     }),
-    plain("map_get", 2..=3, |call| dotted(call).and_then(|path| get(call, &path))),
-    plain("map_put", 3..=3, |call| dotted(call).and_then(|path| set(call, path))),
-    plain("mget", 2..=3, |call| keys(call).and_then(|path| get(call, &path))),
-    plain("mput", 3..=3, |call| keys(call).and_then(|path| set(call, path))),
+    plain("map_get", 2..=3, |call| dotted_path(call).and_then(|path| get(call, &path))),
+    plain("map_put", 3..=3, |call| dotted_path(call).and_then(|path| set(call, path))),
+    plain("mget", 2..=3, |call| key_path(call).and_then(|path| get(call, &path))),
+    plain("mput", 3..=3, |call| key_path(call).and_then(|path| set(call, path))),
 ];
 
 fn nth<'a>(items: &[Value<'a>], position: usize) -> Result<Value<'a>> {
@@ -60,19 +60,19 @@ fn is_empty<'a>(call: &mut Call<'_, 'a>) -> Result<Value<'a>> {
     match call.fields.decoded(call.value(0).clone(), call.budget)? {
         Value::Array(items) => Ok(Value::Bool(items.is_empty())),
         Value::Object(entries) => Ok(Value::Bool(entries.is_empty())),
-        _ => Err(call.value(0).is_not("an array or an object")),
+        _ => Err(call.value(0).type_error("an array or an object")),
     }
 }
 
 fn map<'a>(call: &mut Call<'_, 'a>) -> Result<Value<'a>> {
     match call.fields.decoded(call.value(0).clone(), call.budget)? {
         object @ Value::Object(_) => Ok(object),
-        _ => Err(call.value(0).is_not("an object")),
+        _ => Err(call.value(0).type_error("an object")),
     }
 }
 
 /// Maps the entries of an object to an array, in the order of the keys.
-fn listed<'a>(call: &mut Call<'_, 'a>, item: fn(Entry<'a>) -> Result<Value<'a>>) -> Result<Value<'a>> {
+fn map_entries<'a>(call: &mut Call<'_, 'a>, item: fn(Entry<'a>) -> Result<Value<'a>>) -> Result<Value<'a>> {
     let mut entries = entries_of(&map(call)?, call.budget)?;
     call.budget.step(entries.len())?;
     call.budget.read(entries.iter().map(|(key, _)| key.len()).sum())?;
@@ -81,13 +81,13 @@ fn listed<'a>(call: &mut Call<'_, 'a>, item: fn(Entry<'a>) -> Result<Value<'a>>)
 }
 
 /// Splits `a.b.c` into its keys. Stops at one key more than the maximum depth of a value.
-fn dotted<'a>(call: &mut Call<'_, 'a>) -> Result<Vec<Text<'a>>> {
+fn dotted_path<'a>(call: &mut Call<'_, 'a>) -> Result<Vec<Text<'a>>> {
     let keys = call.text(0)?.splitn(usize::from(MAX_DEPTH) + 1, |byte| *byte == b'.');
     keys.map(|key| call.budget.visit(4).map(|()| Text::Shared(key.into()))).collect()
 }
 
 /// One key, or an array of them.
-fn keys<'a>(call: &mut Call<'_, 'a>) -> Result<Vec<Text<'a>>> {
+fn key_path<'a>(call: &mut Call<'_, 'a>) -> Result<Vec<Text<'a>>> {
     let keys = call.value(0).as_array().unwrap_or(&call.arguments[..1]);
     keys.iter().map(|key| super::concat([key], call.budget)?.as_text().cloned()).collect()
 }

@@ -6,7 +6,7 @@ use super::{Call, Function, plain};
 use crate::error::{Failure, Result};
 use crate::value::Value;
 
-const BILLION: i128 = 1_000_000_000;
+const NANOS_PER_SECOND: i128 = 1_000_000_000;
 const UNITS: [&str; 4] = ["second", "millisecond", "microsecond", "nanosecond"];
 /// The placeholders of a format, with their digits. Offsets have none.
 const PLACEHOLDERS: [(&str, usize); 12] = [
@@ -41,13 +41,13 @@ pub(super) const ALL: &[Function] = &[
     plain("format_date", 3..=4, |call| {
         let (unit, offset, format) = (unit(call, 0)?, offset(call, 1)?, call.str(2)?);
         let nanos = if call.has(3) { i128::from(call.value(3).as_int()?) * unit } else { now(call) / unit * unit };
-        formatted(call, nanos, offset, format)
+        format_time(call, nanos, offset, format)
     }),
     plain("date_to_unix_ts", 3..=4, |call| {
         let (offset, at) = if call.has(3) { (offset(call, 1)?, 2) } else { (0, 1) };
         let (format, text) = (call.str(at)?, call.str(at + 1)?);
         call.budget.visit(format.len() * 2)?;
-        let nanos = parsed(format, text, offset).map(|(nanos, _)| nanos);
+        let nanos = parse_time(format, text, offset).map(|(nanos, _)| nanos);
         in_unit(nanos.ok_or_else(|| Failure::new("the text is no date in this format"))?, unit(call, 0)?)
     }),
     plain("timezone_to_offset_seconds", 1..=1, |call| Ok(Value::Int(offset(call, 0)?.into()))),
@@ -61,11 +61,11 @@ fn now(call: &Call<'_, '_>) -> i128 {
 
 fn unit(call: &Call<'_, '_>, at: usize) -> Result<i128> {
     let name = call.choice(at, &UNITS)?;
-    Ok(UNITS.iter().take_while(|unit| **unit != name).fold(BILLION, |nanos, _| nanos / 1000))
+    Ok(UNITS.iter().take_while(|unit| **unit != name).fold(NANOS_PER_SECOND, |nanos, _| nanos / 1000))
 }
 
 fn in_unit<'a>(nanos: i128, unit: i128) -> Result<Value<'a>> {
-    Ok(Value::wide(nanos.div_euclid(unit)))
+    Ok(Value::from_i128(nanos.div_euclid(unit)))
 }
 
 /// In seconds.
@@ -112,10 +112,10 @@ fn take_part<'f>(format: &mut &'f str) -> Option<(&'f str, usize)> {
 
 fn rfc3339<'a>(call: &mut Call<'_, 'a>, nanos: i128, unit: i128) -> Result<Value<'a>> {
     let fraction = [(1, ".%N"), (1000, ".%6N"), (1_000_000, ".%3N")].into_iter().find(|(size, _)| *size == unit);
-    formatted(call, nanos, 0, &format!("%Y-%m-%dT%H:%M:%S{}%:z", fraction.map_or("", |(_, format)| format)))
+    format_time(call, nanos, 0, &format!("%Y-%m-%dT%H:%M:%S{}%:z", fraction.map_or("", |(_, format)| format)))
 }
 
-fn formatted<'a>(call: &mut Call<'_, 'a>, nanos: i128, offset: i32, mut format: &str) -> Result<Value<'a>> {
+fn format_time<'a>(call: &mut Call<'_, 'a>, nanos: i128, offset: i32, mut format: &str) -> Result<Value<'a>> {
     let zone = UtcOffset::from_whole_seconds(offset).ok();
     let at =
         OffsetDateTime::from_unix_timestamp_nanos(nanos).ok().zip(zone).and_then(|(at, it)| at.checked_to_offset(it));
@@ -141,12 +141,12 @@ fn formatted<'a>(call: &mut Call<'_, 'a>, nanos: i128, offset: i32, mut format: 
             other => other.to_owned(),
         };
     }
-    call.built(out)
+    call.text_result(out)
 }
 
 /// Returns the time, and the text after the format. An offset in the text overrides the given one. As in EMQX, a
 /// separator matches any character, and the text may end before the fraction or the offset.
-fn parsed<'t>(mut format: &str, mut text: &'t str, mut offset: i32) -> Option<(i128, &'t str)> {
+fn parse_time<'t>(mut format: &str, mut text: &'t str, mut offset: i32) -> Option<(i128, &'t str)> {
     let (mut numbers, mut nanos) = ([1970, 1, 1, 0, 0, 0], 0);
     while let Some((part, digits)) = take_part(&mut format) {
         match PLACEHOLDERS.iter().position(|(name, _)| *name == part) {
@@ -162,7 +162,7 @@ fn parsed<'t>(mut format: &str, mut text: &'t str, mut offset: i32) -> Option<(i
     let date = Date::from_calendar_date(year, Month::try_from(month as u8).ok()?, day as u8).ok()?;
     let seconds = date.midnight().assume_utc().unix_timestamp() + i64::from(hour * 3600 + minute * 60 + second)
         - i64::from(offset);
-    Some((i128::from(seconds) * BILLION + i128::from(nanos), text))
+    Some((i128::from(seconds) * NANOS_PER_SECOND + i128::from(nanos), text))
 }
 
 fn from_rfc3339(text: &str) -> Option<i128> {
@@ -171,5 +171,5 @@ fn from_rfc3339(text: &str) -> Option<i128> {
     let (digits, after) = fraction.split_at(fraction.bytes().take_while(u8::is_ascii_digit).count());
     let zone = Some(if digits.is_empty() { rest } else { after }).filter(|zone| !zone.is_empty())?;
     let text = format!("{whole}{digits:0<9.9}{zone}");
-    parsed("%Y-%m-%dT%H:%M:%S%N%z", &text, 0).filter(|(_, rest)| rest.is_empty()).map(|(nanos, _)| nanos)
+    parse_time("%Y-%m-%dT%H:%M:%S%N%z", &text, 0).filter(|(_, rest)| rest.is_empty()).map(|(nanos, _)| nanos)
 }

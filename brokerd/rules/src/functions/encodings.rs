@@ -17,23 +17,23 @@ pub(super) const ALL: &[Function] = &[
         json::write(call.value(0), &mut out, call.budget).map(|()| Value::copied(out))
     }),
     plain("json_decode", 1..=1, |call| {
-        call.fields.parse(call.value(0).as_text()?, call.budget).map_err(json::NotRead::failure)
+        call.fields.parse(call.value(0).as_text()?, call.budget).map_err(json::ParseError::failure)
     }),
     plain("base64_encode", 1..=3, |call| {
         let text = base64(call)?.encode(&**call.text(0)?);
-        call.built(text)
+        call.text_result(text)
     }),
     plain("base64_decode", 1..=3, |call| {
-        let text: Vec<u8> = call.scanned(0)?.iter().copied().filter(|byte| !byte.is_ascii_whitespace()).collect();
-        call.built(base64(call)?.decode(text).map_err(|_| Failure::new("the text is not base64"))?)
+        let text: Vec<u8> = call.scanned_text(0)?.iter().copied().filter(|byte| !byte.is_ascii_whitespace()).collect();
+        call.text_result(base64(call)?.decode(text).map_err(|_| Failure::new("the text is not base64"))?)
     }),
     plain("bin2hexstr", 1..=2, |call| {
-        let text = [prefix(call)?, &hex(call.scanned(0)?).to_ascii_uppercase()].concat();
-        call.built(text)
+        let text = [prefix(call)?, &hex(call.scanned_text(0)?).to_ascii_uppercase()].concat();
+        call.text_result(text)
     }),
     plain("hexstr2bin", 1..=2, from_hex),
     plain("md5", 1..=1, |call| {
-        let data = digested(call)?;
+        let data = digest_input(call)?;
         call.budget.scan(data.len()).map(|()| Value::copied(hex(&Md5::digest(data))))
     }),
     plain("sha", 1..=1, |call| sha(call, &SHA1_FOR_LEGACY_USE_ONLY)),
@@ -61,20 +61,20 @@ fn prefix<'c>(call: &mut Call<'c, '_>) -> Result<&'c [u8]> {
 
 /// An odd number of digits gets a leading zero.
 fn from_hex<'a>(call: &mut Call<'_, 'a>) -> Result<Value<'a>> {
-    let digits = call.scanned(0)?.strip_prefix(prefix(call)?);
+    let digits = call.scanned_text(0)?.strip_prefix(prefix(call)?);
     let byte =
         |pair: &[u8]| pair.iter().try_fold(0, |all, digit| Some(all << 4 | char::from(*digit).to_digit(16)? as u8));
     let bytes: Option<Vec<u8>> = digits.and_then(|digits| digits.rchunks(2).rev().map(byte).collect());
-    call.built(bytes.ok_or_else(|| Failure::new("the text is not hexadecimal"))?)
+    call.text_result(bytes.ok_or_else(|| Failure::new("the text is not hexadecimal"))?)
 }
 
-fn digested<'c>(call: &mut Call<'c, '_>) -> Result<&'c [u8]> {
+fn digest_input<'c>(call: &mut Call<'c, '_>) -> Result<&'c [u8]> {
     call.budget.step(4)?;
-    call.scanned(0).map(|text| &**text)
+    call.scanned_text(0).map(|text| &**text)
 }
 
 fn sha<'a>(call: &mut Call<'_, 'a>, algorithm: &'static Algorithm) -> Result<Value<'a>> {
-    digested(call).map(|data| Value::copied(hex(ring::digest::digest(algorithm, data).as_ref())))
+    digest_input(call).map(|data| Value::copied(hex(ring::digest::digest(algorithm, data).as_ref())))
 }
 
 fn uuid(call: &mut Call<'_, '_>) -> Result<String> {

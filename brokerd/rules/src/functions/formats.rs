@@ -1,13 +1,13 @@
 //! Functions that interpret format directives or escapes in a text.
 
-use super::types::{append_text, fixed};
+use super::types::{append_text, format_fixed};
 use super::{Call, Function, plain};
 use crate::error::{Failure, Result};
 use crate::value::Value;
 
 pub(super) const ALL: &[Function] = &[plain("sprintf", 1..=32, sprintf), plain("unescape", 1..=1, unescape)];
 
-const FORMATS: &str = "each value needs one of ~s for text, ~p or ~b for a number, and ~f or ~.2f for a float";
+const FORMAT_HINT: &str = "each value needs one of ~s for text, ~p or ~b for a number, and ~f or ~.2f for a float";
 
 /// Reads what follows a `~`. Returns its letter, its decimals, and the rest.
 fn directive(format: &[u8]) -> Option<(u8, usize, &[u8])> {
@@ -20,14 +20,14 @@ fn directive(format: &[u8]) -> Option<(u8, usize, &[u8])> {
 
 pub(super) fn check(mut format: &[u8]) -> Result<(), String> {
     while let Some(at) = format.iter().position(|byte| *byte == b'~') {
-        format = directive(&format[at + 1..]).ok_or_else(|| format!("brokerd lacks this format: {FORMATS}"))?.2;
+        format = directive(&format[at + 1..]).ok_or_else(|| format!("brokerd lacks this format: {FORMAT_HINT}"))?.2;
     }
     Ok(())
 }
 
 /// The common formats of Erlang's `io:format`.
 fn sprintf<'a>(call: &mut Call<'_, 'a>) -> Result<Value<'a>> {
-    let wrong = || Failure::new(FORMATS);
+    let wrong = || Failure::new(FORMAT_HINT);
     let (mut format, mut out): (&[u8], _) = (call.text(0)?, Vec::new());
     let mut values = call.arguments.iter().skip(1);
     while let Some(at) = format.iter().position(|byte| *byte == b'~') {
@@ -40,7 +40,7 @@ fn sprintf<'a>(call: &mut Call<'_, 'a>) -> Result<Value<'a>> {
             b'n' => call.append(&mut out, b"\n")?,
             _ => match (kind, values.next().ok_or_else(wrong)?) {
                 (b'f', value) => {
-                    let text = fixed(value.as_float()?, places, call.budget)?;
+                    let text = format_fixed(value.as_float()?, places, call.budget)?;
                     call.append(&mut out, text.as_bytes())?;
                 }
                 (b'b' | b'B', value) if value.is_integer() => append_text(value, &mut out, call.budget)?,
@@ -84,5 +84,5 @@ fn unescape<'a>(call: &mut Call<'_, 'a>) -> Result<Value<'a>> {
         out.push(character);
         text = rest.as_str();
     }
-    call.built(out + text)
+    call.text_result(out + text)
 }

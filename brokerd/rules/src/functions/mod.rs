@@ -90,7 +90,7 @@ impl<'c, 'a> Call<'c, 'a> {
     }
 
     /// Returns a text argument without charging for it. As in EMQX, a boolean counts as `true` or `false`.
-    fn unread(&self, at: usize) -> Result<&'c Text<'a>> {
+    fn uncharged_text(&self, at: usize) -> Result<&'c Text<'a>> {
         match self.value(at) {
             Value::Bool(true) => Ok(const { &Text::Borrowed(b"true") }),
             Value::Bool(false) => Ok(const { &Text::Borrowed(b"false") }),
@@ -100,12 +100,12 @@ impl<'c, 'a> Call<'c, 'a> {
 
     /// Returns a text argument, and charges for reading it once.
     fn text(&mut self, at: usize) -> Result<&'c Text<'a>> {
-        let text = self.unread(at)?;
+        let text = self.uncharged_text(at)?;
         self.budget.read(text.len()).map(|()| text)
     }
 
     /// Like [`Self::text`], for a function that handles the bytes one by one.
-    fn scanned(&mut self, at: usize) -> Result<&'c Text<'a>> {
+    fn scanned_text(&mut self, at: usize) -> Result<&'c Text<'a>> {
         let text = self.text(at)?;
         self.budget.scan(text.len()).map(|()| text)
     }
@@ -122,20 +122,20 @@ impl<'c, 'a> Call<'c, 'a> {
     }
 
     /// Charges for and copies a result that is at most a few times as long as an argument.
-    fn built(&mut self, bytes: impl AsRef<[u8]>) -> Result<Value<'a>> {
-        self.budget.build(bytes.as_ref().len()).map(|()| Value::copied(bytes))
+    fn text_result(&mut self, bytes: impl AsRef<[u8]>) -> Result<Value<'a>> {
+        self.budget.allocate(bytes.as_ref().len()).map(|()| Value::copied(bytes))
     }
 
     /// Appends to a result that could be much longer than the arguments.
     fn append(&mut self, out: &mut Vec<u8>, bytes: &[u8]) -> Result<()> {
-        self.budget.build(bytes.len()).map(|()| out.extend_from_slice(bytes))
+        self.budget.allocate(bytes.len()).map(|()| out.extend_from_slice(bytes))
     }
 
     /// 16 bytes that differ for each message and call. They are predictable, so not suitable as secrets.
     fn random(&mut self) -> Result<u128> {
         self.budget.step(8)?;
         let input = self.fields.input;
-        let seed = [input.seed(), input.now().into(), self.budget.draw().into()].map(u128::to_be_bytes);
+        let seed = [input.seed(), input.now().into(), self.budget.next_random_index().into()].map(u128::to_be_bytes);
         let digest = ring::digest::digest(&ring::digest::SHA256, seed.as_flattened());
         Ok(u128::from_be_bytes(digest.as_ref().first_chunk().copied().unwrap_or_default()))
     }

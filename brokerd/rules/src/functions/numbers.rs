@@ -7,62 +7,62 @@ use crate::value::Value;
 
 pub(super) const ALL: &[Function] = &[
     plain("abs", 1..=1, |call| match call.value(0) {
-        number if number.is_integer() => number.as_wide()?.checked_abs().map(Value::wide).ok_or_else(overflow),
-        _ => real(call, f64::abs),
+        number if number.is_integer() => number.as_i128()?.checked_abs().map(Value::from_i128).ok_or_else(overflow),
+        _ => float_op(call, f64::abs),
     }),
     plain("ceil", 1..=1, |call| rounded(call, f64::ceil)),
     plain("floor", 1..=1, |call| rounded(call, f64::floor)),
     plain("round", 1..=1, |call| rounded(call, f64::round)),
-    plain("sqrt", 1..=1, |call| real(call, f64::sqrt)),
-    plain("exp", 1..=1, |call| real(call, f64::exp)),
-    plain("log", 1..=1, |call| real(call, f64::ln)),
-    plain("log2", 1..=1, |call| real(call, f64::log2)),
-    plain("log10", 1..=1, |call| real(call, f64::log10)),
-    plain("sin", 1..=1, |call| real(call, f64::sin)),
-    plain("cos", 1..=1, |call| real(call, f64::cos)),
-    plain("tan", 1..=1, |call| real(call, f64::tan)),
-    plain("asin", 1..=1, |call| real(call, f64::asin)),
-    plain("acos", 1..=1, |call| real(call, f64::acos)),
-    plain("atan", 1..=1, |call| real(call, f64::atan)),
-    plain("sinh", 1..=1, |call| real(call, f64::sinh)),
-    plain("cosh", 1..=1, |call| real(call, f64::cosh)),
-    plain("tanh", 1..=1, |call| real(call, f64::tanh)),
-    plain("asinh", 1..=1, |call| real(call, f64::asinh)),
-    plain("acosh", 1..=1, |call| real(call, f64::acosh)),
-    plain("atanh", 1..=1, |call| real(call, f64::atanh)),
+    plain("sqrt", 1..=1, |call| float_op(call, f64::sqrt)),
+    plain("exp", 1..=1, |call| float_op(call, f64::exp)),
+    plain("log", 1..=1, |call| float_op(call, f64::ln)),
+    plain("log2", 1..=1, |call| float_op(call, f64::log2)),
+    plain("log10", 1..=1, |call| float_op(call, f64::log10)),
+    plain("sin", 1..=1, |call| float_op(call, f64::sin)),
+    plain("cos", 1..=1, |call| float_op(call, f64::cos)),
+    plain("tan", 1..=1, |call| float_op(call, f64::tan)),
+    plain("asin", 1..=1, |call| float_op(call, f64::asin)),
+    plain("acos", 1..=1, |call| float_op(call, f64::acos)),
+    plain("atan", 1..=1, |call| float_op(call, f64::atan)),
+    plain("sinh", 1..=1, |call| float_op(call, f64::sinh)),
+    plain("cosh", 1..=1, |call| float_op(call, f64::cosh)),
+    plain("tanh", 1..=1, |call| float_op(call, f64::tanh)),
+    plain("asinh", 1..=1, |call| float_op(call, f64::asinh)),
+    plain("acosh", 1..=1, |call| float_op(call, f64::acosh)),
+    plain("atanh", 1..=1, |call| float_op(call, f64::atanh)),
     plain("power", 2..=2, |call| Value::float(call.value(0).as_float()?.powf(call.value(1).as_float()?))),
     plain("fmod", 2..=2, |call| Value::float(call.value(0).as_float()? % call.value(1).as_float()?)),
     plain("div", 2..=2, |call| calculate(Arithmetic::Div, call.value(0), call.value(1), call.budget)),
     plain("mod", 2..=2, |call| calculate(Arithmetic::Mod, call.value(0), call.value(1), call.budget)),
     plain("random", 0..=0, |call| Value::float((call.random()? >> 75) as f64 / (1_u64 << 53) as f64)),
-    plain("bitnot", 1..=1, |call| Ok(Value::wide(!call.value(0).as_wide()?))),
-    plain("bitand", 2..=2, |call| bits(call, |one, other| Some(one & other))),
-    plain("bitor", 2..=2, |call| bits(call, |one, other| Some(one | other))),
-    plain("bitxor", 2..=2, |call| bits(call, |one, other| Some(one ^ other))),
-    plain("bitsl", 2..=2, |call| bits(call, shifted)),
-    plain("bitsr", 2..=2, |call| bits(call, |number, by| shifted(number, by.saturating_neg()))),
+    plain("bitnot", 1..=1, |call| Ok(Value::from_i128(!call.value(0).as_i128()?))),
+    plain("bitand", 2..=2, |call| bitwise_op(call, |one, other| Some(one & other))),
+    plain("bitor", 2..=2, |call| bitwise_op(call, |one, other| Some(one | other))),
+    plain("bitxor", 2..=2, |call| bitwise_op(call, |one, other| Some(one ^ other))),
+    plain("bitsl", 2..=2, |call| bitwise_op(call, shifted)),
+    plain("bitsr", 2..=2, |call| bitwise_op(call, |number, by| shifted(number, by.saturating_neg()))),
     plain("bytesize", 1..=1, |call| Ok(Value::count(call.value(0).as_text()?.len()))),
     plain("bitsize", 1..=1, |call| Ok(Value::count(call.value(0).as_text()?.len() * 8))),
     plain("subbits", 2..=6, subbits),
 ];
 
-fn real<'a>(call: &Call<'_, 'a>, function: fn(f64) -> f64) -> Result<Value<'a>> {
+fn float_op<'a>(call: &Call<'_, 'a>, function: fn(f64) -> f64) -> Result<Value<'a>> {
     Value::float(function(call.value(0).as_float()?))
 }
 
-pub(super) fn whole<'a>(number: f64) -> Result<Value<'a>> {
-    (number.abs() < i128::MAX as f64).then(|| Value::wide(number as i128)).ok_or_else(overflow)
+pub(super) fn to_integer<'a>(number: f64) -> Result<Value<'a>> {
+    (number.abs() < i128::MAX as f64).then(|| Value::from_i128(number as i128)).ok_or_else(overflow)
 }
 
 fn rounded<'a>(call: &Call<'_, 'a>, round: fn(f64) -> f64) -> Result<Value<'a>> {
     match call.value(0) {
         integer if integer.is_integer() => Ok(integer.clone()),
-        other => whole(round(other.as_float()?)),
+        other => to_integer(round(other.as_float()?)),
     }
 }
 
-fn bits<'a>(call: &Call<'_, 'a>, function: fn(i128, i128) -> Option<i128>) -> Result<Value<'a>> {
-    function(call.value(0).as_wide()?, call.value(1).as_wide()?).map(Value::wide).ok_or_else(overflow)
+fn bitwise_op<'a>(call: &Call<'_, 'a>, function: fn(i128, i128) -> Option<i128>) -> Result<Value<'a>> {
+    function(call.value(0).as_i128()?, call.value(1).as_i128()?).map(Value::from_i128).ok_or_else(overflow)
 }
 
 fn shifted(number: i128, left: i128) -> Option<i128> {
@@ -90,7 +90,7 @@ fn subbits<'a>(call: &mut Call<'_, 'a>) -> Result<Value<'a>> {
             return Err(Failure::new("'bits' needs a length of whole bytes"));
         }
         call.budget.read(length)?;
-        return call.built((0..length / 8).map(|byte| number(start + byte * 8, 8) as u8).collect::<Vec<_>>());
+        return call.text_result((0..length / 8).map(|byte| number(start + byte * 8, 8) as u8).collect::<Vec<_>>());
     }
     if length > 64 {
         return Err(Failure::new("a number has at most 64 bits here: use the type 'bits'"));
@@ -102,16 +102,16 @@ fn subbits<'a>(call: &mut Call<'_, 'a>) -> Result<Value<'a>> {
     let is_negative = call.choice(4, &["unsigned", "signed"])? == "signed" && length > 0 && value >> (length - 1) == 1;
     match (kind, length) {
         ("integer", _) if is_negative => Ok(Value::Int((i128::from(value) - (1 << length)) as i64)),
-        ("integer", _) => Ok(Value::wide(value.into())),
+        ("integer", _) => Ok(Value::from_i128(value.into())),
         (_, 64) => Value::float(f64::from_bits(value)),
         (_, 32) => Value::float(f32::from_bits(value as u32).into()),
-        (_, 16) => Value::float(half(value)),
+        (_, 16) => Value::float(decode_f16(value)),
         _ => Err(Failure::new("a float has 16, 32 or 64 bits")),
     }
 }
 
 /// A binary16 of IEEE 754.
-fn half(bits: u64) -> f64 {
+fn decode_f16(bits: u64) -> f64 {
     let (exponent, fraction) = ((bits >> 10 & 31) as i32, (bits & 1023) as f64);
     let size = match exponent {
         0 => fraction * 2_f64.powi(-24),

@@ -12,12 +12,12 @@ pub(super) const ALL: &[Function] = &[
 ];
 
 fn matches<'a>(call: &mut Call<'_, 'a>, pattern: &Pattern) -> Result<Value<'a>> {
-    pattern.search(call.unread(0)?, call.budget)?.has_match(call.budget).map(Value::Bool)
+    pattern.search(call.uncharged_text(0)?, call.budget)?.has_match(call.budget).map(Value::Bool)
 }
 
 /// As in EMQX, unused groups are empty, or left out at the end.
 fn extract<'a>(call: &mut Call<'_, 'a>, pattern: &Pattern) -> Result<Value<'a>> {
-    let text = call.unread(0)?;
+    let text = call.uncharged_text(0)?;
     let mut search = pattern.search(text, call.budget)?;
     let count = search.next(call.budget)?.map_or(0, |_| search.last_group());
     let groups = (1..=count).map(|number| search.group(number).unwrap_or_default());
@@ -27,7 +27,7 @@ fn extract<'a>(call: &mut Call<'_, 'a>, pattern: &Pattern) -> Result<Value<'a>> 
 }
 
 fn replace<'a>(call: &mut Call<'_, 'a>, pattern: &Pattern) -> Result<Value<'a>> {
-    let (text, new) = (call.unread(0)?, call.text(2)?);
+    let (text, new) = (call.uncharged_text(0)?, call.text(2)?);
     let (mut search, mut out, mut kept) = (pattern.search(text, call.budget)?, Vec::new(), 0);
     while let Some(found) = search.next(call.budget)? {
         call.budget.visit(4 + new.len())?;

@@ -7,9 +7,9 @@ use crate::error::{Failure, Result};
 use crate::value::{Text, Value, utf8};
 
 pub(super) const ALL: &[Function] = &[
-    plain("lower", 1..=1, |call| changed(call, str::to_lowercase)),
-    plain("upper", 1..=1, |call| changed(call, str::to_uppercase)),
-    plain("reverse", 1..=1, |call| changed(call, |text| text.chars().rev().collect())),
+    plain("lower", 1..=1, |call| map_text(call, str::to_lowercase)),
+    plain("upper", 1..=1, |call| map_text(call, str::to_uppercase)),
+    plain("reverse", 1..=1, |call| map_text(call, |text| text.chars().rev().collect())),
     plain("trim", 1..=2, |call| trim(call, true, true)),
     plain("ltrim", 1..=2, |call| trim(call, true, false)),
     plain("rtrim", 1..=2, |call| trim(call, false, true)),
@@ -21,7 +21,7 @@ pub(super) const ALL: &[Function] = &[
     plain("substr", 2..=3, substr),
     plain("rm_prefix", 2..=2, |call| {
         let (text, prefix) = (call.text(0)?, call.text(1)?);
-        part(call, text, if text.starts_with(prefix) { prefix.len() } else { 0 }..text.len())
+        slice_text(call, text, if text.starts_with(prefix) { prefix.len() } else { 0 }..text.len())
     }),
     plain("find", 2..=3, find),
     plain("pad", 2..=4, pad),
@@ -31,21 +31,21 @@ pub(super) const ALL: &[Function] = &[
     plain("join_to_string", 1..=2, join),
 ];
 
-fn changed<'a>(call: &mut Call<'_, 'a>, change: fn(&str) -> String) -> Result<Value<'a>> {
+fn map_text<'a>(call: &mut Call<'_, 'a>, change: fn(&str) -> String) -> Result<Value<'a>> {
     let text = call.str(0)?;
     if !text.is_ascii() {
         call.budget.scan(text.len())?;
         call.budget.visit(text.bytes().filter(|byte| !byte.is_ascii()).count())?;
     }
-    call.built(change(text))
+    call.text_result(change(text))
 }
 
-fn part<'a>(call: &mut Call<'_, 'a>, text: &Text<'a>, range: Range<usize>) -> Result<Value<'a>> {
+fn slice_text<'a>(call: &mut Call<'_, 'a>, text: &Text<'a>, range: Range<usize>) -> Result<Value<'a>> {
     call.budget.step(1).map(|()| Value::Text(text.slice(range)))
 }
 
 /// Returns a test for these characters, and counts the steps for applying it to the whole text.
-fn among<'t>(
+fn char_matcher<'t>(
     call: &mut Call<'_, '_>,
     characters: &'t str,
     text: &str,
@@ -58,12 +58,12 @@ fn among<'t>(
 
 fn trim<'a>(call: &mut Call<'_, 'a>, trims_start: bool, trims_end: bool) -> Result<Value<'a>> {
     let (text, given) = (call.str(0)?, call.has(1).then(|| call.str(1)).transpose()?);
-    let given = given.map(|given| among(call, given, text)).transpose()?;
+    let given = given.map(|given| char_matcher(call, given, text)).transpose()?;
     let is_trimmed = |c: char| given.map_or_else(|| c.is_whitespace(), |is_given| is_given(c));
     let start = if trims_start { text.len() - text.trim_start_matches(is_trimmed).len() } else { 0 };
     let end = if trims_end { start + text[start..].trim_end_matches(is_trimmed).len() } else { text.len() };
     call.budget.scan(2 * (start + text.len() - end))?;
-    part(call, call.unread(0)?, start..end)
+    slice_text(call, call.uncharged_text(0)?, start..end)
 }
 
 /// Counts from 0. Binary data counts bytes.
@@ -76,12 +76,12 @@ fn substr<'a>(call: &mut Call<'_, 'a>) -> Result<Value<'a>> {
         Some(text) if position < text.len() => text.char_indices().nth(position).map_or(text.len(), |(at, _)| at),
         _ => position.min(text.len()),
     };
-    part(call, text, byte(start)..byte(end))
+    slice_text(call, text, byte(start)..byte(end))
 }
 
 /// Finds argument 1 in argument 0: all occurrences, or only the `leading` or `trailing` one.
-fn places(call: &mut Call<'_, '_>, which: &str) -> Result<Vec<Range<usize>>> {
-    let (text, pattern) = (call.str(0)?, utf8(call.scanned(1)?)?);
+fn occurrences(call: &mut Call<'_, '_>, which: &str) -> Result<Vec<Range<usize>>> {
+    let (text, pattern) = (call.str(0)?, utf8(call.scanned_text(1)?)?);
     let most = if pattern.is_empty() { 0 } else { call.budget.steps_left() + 1 };
     let found: Vec<usize> = match which {
         "leading" => text.find(pattern).into_iter().take(most).collect(),
@@ -101,15 +101,15 @@ fn between(places: &[Range<usize>], length: usize) -> impl Iterator<Item = Range
 /// The text from the occurrence on, or an empty text.
 fn find<'a>(call: &mut Call<'_, 'a>) -> Result<Value<'a>> {
     let (text, which) = (call.text(0)?, call.choice(2, &["leading", "trailing"])?);
-    let otherwise = if call.unread(1)?.is_empty() { 0 } else { text.len() };
-    let start = places(call, which)?.first().map_or(otherwise, |place| place.start);
-    part(call, text, start..text.len())
+    let otherwise = if call.uncharged_text(1)?.is_empty() { 0 } else { text.len() };
+    let start = occurrences(call, which)?.first().map_or(otherwise, |place| place.start);
+    slice_text(call, text, start..text.len())
 }
 
 fn replace<'a>(call: &mut Call<'_, 'a>) -> Result<Value<'a>> {
     let (text, new, which) = (call.text(0)?, call.text(2)?, call.choice(3, &["all", "leading", "trailing"])?);
     let mut out = Vec::new();
-    for (at, kept) in between(&places(call, which)?, text.len()).enumerate() {
+    for (at, kept) in between(&occurrences(call, which)?, text.len()).enumerate() {
         call.append(&mut out, if at > 0 { new } else { &[] })?;
         call.append(&mut out, &text[kept])?;
     }
@@ -118,7 +118,7 @@ fn replace<'a>(call: &mut Call<'_, 'a>) -> Result<Value<'a>> {
 
 fn split<'a>(call: &mut Call<'_, 'a>) -> Result<Value<'a>> {
     let how = call.choice(2, &["all", "notrim", "leading", "leading_notrim", "trailing", "trailing_notrim"])?;
-    let (text, places) = (call.text(0)?, places(call, how.trim_end_matches("_notrim"))?);
+    let (text, places) = (call.text(0)?, occurrences(call, how.trim_end_matches("_notrim"))?);
     let parts = between(&places, text.len()).filter(|part| how.ends_with("notrim") || !part.is_empty());
     Value::array(parts.map(|part| Value::Text(text.slice(part))).collect())
 }
@@ -127,11 +127,11 @@ fn split<'a>(call: &mut Call<'_, 'a>) -> Result<Value<'a>> {
 fn tokens<'a>(call: &mut Call<'_, 'a>) -> Result<Value<'a>> {
     let (text, separators) = (call.str(0)?, call.str(1)?);
     let has_lines = call.has(2) && call.choice(2, &["nocrlf"]).is_ok();
-    let is_separator = among(call, separators, text)?;
+    let is_separator = char_matcher(call, separators, text)?;
     let found = text.match_indices(|c| is_separator(c) || has_lines && matches!(c, '\r' | '\n'));
     let places: Vec<_> = found.map(|(at, it)| at..at + it.len()).take(call.budget.steps_left() + 1).collect();
     call.budget.step(places.len())?;
-    let (whole, parts) = (call.unread(0)?, between(&places, text.len()).filter(|part| !part.is_empty()));
+    let (whole, parts) = (call.uncharged_text(0)?, between(&places, text.len()).filter(|part| !part.is_empty()));
     Value::array(parts.map(|part| Value::Text(whole.slice(part))).collect())
 }
 
@@ -143,7 +143,7 @@ fn pad<'a>(call: &mut Call<'_, 'a>) -> Result<Value<'a>> {
         "leading" => missing,
         _ => missing / 2,
     };
-    call.budget.build(missing.saturating_mul(filler.len()).saturating_add(text.len()))?;
+    call.budget.allocate(missing.saturating_mul(filler.len()).saturating_add(text.len()))?;
     Ok(Value::copied([&filler.repeat(before), text, &filler.repeat(missing - before)].concat()))
 }
 

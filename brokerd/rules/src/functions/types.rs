@@ -7,17 +7,17 @@ use crate::json;
 use crate::value::Value;
 
 pub(super) const ALL: &[Function] = &[
-    plain("is_null", 1..=1, |call| is(call, |it| it.is_missing())),
-    plain("is_not_null", 1..=1, |call| is(call, |it| !it.is_missing())),
-    plain("is_null_var", 1..=1, |call| is(call, |it| matches!(it, Value::Missing | Value::Null))),
-    plain("is_not_null_var", 1..=1, |call| is(call, |it| !matches!(it, Value::Missing | Value::Null))),
-    plain("is_str", 1..=1, |call| is(call, |it| matches!(it, Value::Text(_)))),
-    plain("is_bool", 1..=1, |call| is(call, |it| matches!(it, Value::Bool(_)))),
-    plain("is_int", 1..=1, |call| is(call, Value::is_integer)),
-    plain("is_float", 1..=1, |call| is(call, Value::is_float)),
-    plain("is_num", 1..=1, |call| is(call, Value::is_number)),
-    plain("is_map", 1..=1, |call| is(call, |it| matches!(it, Value::Object(_)))),
-    plain("is_array", 1..=1, |call| is(call, |it| matches!(it, Value::Array(_)))),
+    plain("is_null", 1..=1, |call| test_type(call, |it| it.is_missing())),
+    plain("is_not_null", 1..=1, |call| test_type(call, |it| !it.is_missing())),
+    plain("is_null_var", 1..=1, |call| test_type(call, |it| matches!(it, Value::Missing | Value::Null))),
+    plain("is_not_null_var", 1..=1, |call| test_type(call, |it| !matches!(it, Value::Missing | Value::Null))),
+    plain("is_str", 1..=1, |call| test_type(call, |it| matches!(it, Value::Text(_)))),
+    plain("is_bool", 1..=1, |call| test_type(call, |it| matches!(it, Value::Bool(_)))),
+    plain("is_int", 1..=1, |call| test_type(call, Value::is_integer)),
+    plain("is_float", 1..=1, |call| test_type(call, Value::is_float)),
+    plain("is_num", 1..=1, |call| test_type(call, Value::is_number)),
+    plain("is_map", 1..=1, |call| test_type(call, |it| matches!(it, Value::Object(_)))),
+    plain("is_array", 1..=1, |call| test_type(call, |it| matches!(it, Value::Array(_)))),
     plain("is_json", 1..=1, is_json),
     plain("str", 1..=1, |call| concat(call.arguments, call.budget)),
     plain("str_utf8", 1..=1, |call| concat(call.arguments, call.budget)),
@@ -27,20 +27,21 @@ pub(super) const ALL: &[Function] = &[
     }),
     plain("bool", 1..=1, boolean),
     plain("int", 1..=1, |call| match number(call)? {
-        number if number.is_float() => super::numbers::whole(number.as_float()?.floor()),
+        number if number.is_float() => super::numbers::to_integer(number.as_float()?.floor()),
         whole => Ok(whole),
     }),
     plain("float", 1..=2, float),
     plain("float2str", 2..=2, |call| {
-        decimals(call.value(0).as_float()?, places(call)?, call.budget).and_then(|text| call.built(text))
+        format_trimmed(call.value(0).as_float()?, decimal_places(call)?, call.budget)
+            .and_then(|text| call.text_result(text))
     }),
-    plain("coalesce", 1..=32, |call| first(call, |it| !it.is_missing())),
+    plain("coalesce", 1..=32, |call| first_matching(call, |it| !it.is_missing())),
     plain("coalesce_ne", 1..=32, |call| {
-        first(call, |it| !it.is_missing() && !matches!(it, Value::Text(it) if it.is_empty()))
+        first_matching(call, |it| !it.is_missing() && !matches!(it, Value::Text(it) if it.is_empty()))
     }),
 ];
 
-fn is<'a>(call: &Call<'_, 'a>, test: fn(&Value<'a>) -> bool) -> Result<Value<'a>> {
+fn test_type<'a>(call: &Call<'_, 'a>, test: fn(&Value<'a>) -> bool) -> Result<Value<'a>> {
     Ok(Value::Bool(test(call.value(0))))
 }
 
@@ -65,28 +66,28 @@ pub(super) fn append_text(value: &Value<'_>, out: &mut Vec<u8>, budget: &mut Bud
     match value {
         Value::Missing => json::write_plain(&"undefined".into(), out, budget),
         _ if value.is_float() => {
-            json::write_plain(&decimals(value.as_float()?, 10, budget)?.as_str().into(), out, budget)
+            json::write_plain(&format_trimmed(value.as_float()?, 10, budget)?.as_str().into(), out, budget)
         }
         _ => json::write_plain(value, out, budget),
     }
 }
 
 /// Formats with exactly `places` decimals. Many digits need slow arithmetic.
-pub(super) fn fixed(number: f64, places: usize, budget: &mut Budget) -> Result<String> {
+pub(super) fn format_fixed(number: f64, places: usize, budget: &mut Budget) -> Result<String> {
     let text = format!("{number:.places$}");
     budget.step(if text.len() > 20 { text.len() } else { 3 }).map(|()| text)
 }
 
 /// Formats with at most `places` decimals, and at least one.
-fn decimals(number: f64, places: usize, budget: &mut Budget) -> Result<String> {
-    let text = fixed(number, places, budget)?;
+fn format_trimmed(number: f64, places: usize, budget: &mut Budget) -> Result<String> {
+    let text = format_fixed(number, places, budget)?;
     Ok(match text.split_once('.') {
         Some((whole, part)) => format!("{whole}.{:0<1}", part.trim_end_matches('0')),
         None => text,
     })
 }
 
-fn places(call: &Call<'_, '_>) -> Result<usize> {
+fn decimal_places(call: &Call<'_, '_>) -> Result<usize> {
     Some(call.value(1).as_count()?).filter(|places| *places <= 253).ok_or_else(|| Failure::new("at most 253 decimals"))
 }
 
@@ -94,15 +95,17 @@ fn number<'a>(call: &mut Call<'_, 'a>) -> Result<Value<'a>> {
     match call.value(0) {
         number if number.is_number() => Ok(number.clone()),
         Value::Bool(value) => Ok(Value::Int((*value).into())),
-        Value::Text(_) => Value::parse_number(call.scanned(0)?).ok_or_else(|| Failure::new("the text is no number")),
-        other => Err(other.is_not("a number or text")),
+        Value::Text(_) => {
+            Value::parse_number(call.scanned_text(0)?).ok_or_else(|| Failure::new("the text is no number"))
+        }
+        other => Err(other.type_error("a number or text")),
     }
 }
 
 fn float<'a>(call: &mut Call<'_, 'a>) -> Result<Value<'a>> {
     let number = number(call)?.as_float()?;
     Value::float(if call.has(1) {
-        decimals(number, places(call)?, call.budget)?.parse().unwrap_or(number)
+        format_trimmed(number, decimal_places(call)?, call.budget)?.parse().unwrap_or(number)
     } else {
         number
     })
@@ -114,13 +117,13 @@ fn boolean<'a>(call: &mut Call<'_, 'a>) -> Result<Value<'a>> {
         Value::Text(text) if matches!(&**text, b"true" | b"false") => Ok(Value::Bool(&**text == b"true")),
         other => match other.as_float() {
             Ok(number @ (0.0 | 1.0)) => Ok(Value::Bool(number == 1.0)),
-            _ => Err(other.is_not("true, false, 1 or 0")),
+            _ => Err(other.type_error("true, false, 1 or 0")),
         },
     }
 }
 
 /// The first of the arguments, or of a single array's elements, that passes the test. Missing if none does.
-fn first<'a>(call: &mut Call<'_, 'a>, fits: fn(&Value<'a>) -> bool) -> Result<Value<'a>> {
+fn first_matching<'a>(call: &mut Call<'_, 'a>, fits: fn(&Value<'a>) -> bool) -> Result<Value<'a>> {
     let choices = if call.has(1) { call.arguments } else { call.value(0).as_array()? };
     call.budget.visit(choices.len())?;
     Ok(choices.iter().find(|choice| fits(choice)).cloned().unwrap_or_default())

@@ -4,7 +4,7 @@ use super::Parser;
 use crate::error::excerpt;
 use crate::functions::{self, Body};
 use crate::operators::{Arithmetic, Comparison};
-use crate::query::{Expr, Step};
+use crate::query::{Expr, PathStep};
 use crate::scanner::{Number, Parsed};
 
 const RESERVED: [&str; 15] = [
@@ -49,7 +49,7 @@ impl<'t> Parser<'t> {
     }
 
     fn comparison(&mut self) -> Parsed<Expr> {
-        let (begin, left) = (self.scanner.at(), self.sum()?);
+        let (begin, left) = (self.scanner.offset(), self.sum()?);
         let is_negated = self.scanner.keyword("NOT");
         if self.scanner.keyword("IN") {
             self.scanner.expect("(")?;
@@ -60,15 +60,15 @@ impl<'t> Parser<'t> {
             return Err(self.unexpected("IN"));
         }
         if self.scanner.rest().starts_with("==") {
-            return Err(self.scanner.wrong(self.scanner.at(), "`==` is no operator: write `=`"));
+            return Err(self.scanner.error_at(self.scanner.offset(), "`==` is no operator: write `=`"));
         }
-        let Some((_, comparison)) = COMPARISONS.into_iter().find(|(sign, _)| self.scanner.sign(sign)) else {
+        let Some((_, comparison)) = COMPARISONS.into_iter().find(|(sign, _)| self.scanner.symbol(sign)) else {
             return Ok(left);
         };
-        let (at, right) = (self.scanner.at(), self.sum()?);
+        let (at, right) = (self.scanner.offset(), self.sum()?);
         match &right {
             Expr::Text(filter) if comparison == Comparison::Matches && !mqtt::topic::valid_filter(filter) => {
-                Err(self.scanner.wrong(at, "this is not a topic filter: use regex_match for a pattern"))
+                Err(self.scanner.error_at(at, "this is not a topic filter: use regex_match for a pattern"))
             }
             _ => Ok(Expr::Compare(comparison, Box::new([left, right]), begin..self.scanner.end)),
         }
@@ -79,10 +79,10 @@ impl<'t> Parser<'t> {
     }
 
     fn calculation(&mut self, operators: &[(&str, Arithmetic)], part: Level<'t>) -> Parsed<Expr> {
-        let (begin, first, mut rest) = (self.scanner.at(), part(self)?, Vec::new());
+        let (begin, first, mut rest) = (self.scanner.offset(), part(self)?, Vec::new());
         while let Some((_, operator)) = operators
             .iter()
-            .find(|(it, _)| if it.len() == 1 { self.scanner.sign(it) } else { self.scanner.keyword(it) })
+            .find(|(it, _)| if it.len() == 1 { self.scanner.symbol(it) } else { self.scanner.keyword(it) })
         {
             rest.push((*operator, part(self)?));
         }
@@ -90,26 +90,26 @@ impl<'t> Parser<'t> {
     }
 
     fn signed(&mut self) -> Parsed<Expr> {
-        let begin = self.scanner.at();
+        let begin = self.scanner.offset();
         match self.scanner.number()? {
             Some(Number::Int(number)) => Ok(Expr::Int(number)),
-            Some(Number::Wide(number)) => Ok(Expr::Wide(number)),
+            Some(Number::BigInt(number)) => Ok(Expr::BigInt(number)),
             Some(Number::Float(number)) => Ok(Expr::Float(number)),
-            None if self.scanner.sign("-") => {
+            None if self.scanner.symbol("-") => {
                 let negated = vec![(Arithmetic::Multiply, self.nested(Self::signed)?)];
                 Ok(Expr::Calculate(Box::new(Expr::Int(-1)), negated, begin..self.scanner.end))
             }
-            None if self.scanner.sign("+") => self.nested(Self::signed),
+            None if self.scanner.symbol("+") => self.nested(Self::signed),
             None => self.path(),
         }
     }
 
     fn path(&mut self) -> Parsed<Expr> {
-        let (begin, base, mut steps) = (self.scanner.at(), self.operand()?, Vec::new());
+        let (begin, base, mut steps) = (self.scanner.offset(), self.operand()?, Vec::new());
         loop {
             if self.scanner.dot() {
-                steps.push(Step::Key(self.scanner.key()?));
-            } else if self.scanner.sign("[") {
+                steps.push(PathStep::Key(self.scanner.key()?));
+            } else if self.scanner.symbol("[") {
                 steps.push(self.index()?);
             } else if steps.is_empty() {
                 return Ok(base);
@@ -120,18 +120,20 @@ impl<'t> Parser<'t> {
         }
     }
 
-    fn index(&mut self) -> Parsed<Step> {
-        let at = self.scanner.at();
+    fn index(&mut self) -> Parsed<PathStep> {
+        let at = self.scanner.offset();
         let step = match self.range()? {
-            Some((first, last)) => Step::Range(first, last),
-            None => Step::Index(self.expression()?),
+            Some((first, last)) => PathStep::Range(first, last),
+            None => PathStep::Index(self.expression()?),
         };
         self.scanner.expect("]")?;
         match step {
-            Step::Range(0, _) | Step::Range(_, 0) | Step::Index(Expr::Int(0)) => {
-                Err(self.scanner.wrong(at, "arrays have no position 0: the first is 1, and the last is -1"))
+            PathStep::Range(0, _) | PathStep::Range(_, 0) | PathStep::Index(Expr::Int(0)) => {
+                Err(self.scanner.error_at(at, "arrays have no position 0: the first is 1, and the last is -1"))
             }
-            Step::Index(Expr::Text(_)) => Err(self.scanner.wrong(at, "this is no position: write a.'key' for a key")),
+            PathStep::Index(Expr::Text(_)) => {
+                Err(self.scanner.error_at(at, "this is no position: write a.'key' for a key"))
+            }
             step => Ok(step),
         }
     }
@@ -139,7 +141,7 @@ impl<'t> Parser<'t> {
     /// `1..3`
     fn range(&mut self) -> Parsed<Option<(i64, i64)>> {
         let mut ahead = self.scanner;
-        let Some(Number::Int(first)) = ahead.number()?.filter(|_| ahead.sign("..")) else { return Ok(None) };
+        let Some(Number::Int(first)) = ahead.number()?.filter(|_| ahead.symbol("..")) else { return Ok(None) };
         let before = ahead;
         let Some(Number::Int(last)) = ahead.number()? else { return Err(before.expected("an integer")) };
         self.scanner = ahead;
@@ -149,8 +151,8 @@ impl<'t> Parser<'t> {
     /// Parses comma-separated expressions up to the symbol `end`.
     fn list(&mut self, end: &str) -> Parsed<Vec<Expr>> {
         let mut items = Vec::new();
-        while !self.scanner.sign(end) {
-            if !items.is_empty() && !self.scanner.sign(",") {
+        while !self.scanner.symbol(end) {
+            if !items.is_empty() && !self.scanner.symbol(",") {
                 return Err(self.unexpected(&format!("a comma or `{end}`")));
             }
             items.push(self.expression()?);
@@ -159,18 +161,18 @@ impl<'t> Parser<'t> {
     }
 
     fn operand(&mut self) -> Parsed<Expr> {
-        let at = self.scanner.at();
+        let at = self.scanner.offset();
         if let Some(text) = self.scanner.quoted('\'')? {
             return Ok(Expr::Text(text.into()));
         }
         if let Some(name) = self.scanner.quoted('"')? {
             return self.resolve(&name, at, &format!("write text in single quotes, as in '{}'", excerpt(&name)));
         }
-        if self.scanner.sign("(") {
+        if self.scanner.symbol("(") {
             let inner = self.expression()?;
-            return if self.scanner.sign(")") { Ok(inner) } else { Err(self.unexpected("`)`")) };
+            return if self.scanner.symbol(")") { Ok(inner) } else { Err(self.unexpected("`)`")) };
         }
-        if self.scanner.sign("[") {
+        if self.scanner.symbol("[") {
             let Some((first, last)) = self.range()? else { return self.list("]").map(Expr::Array) };
             return self.scanner.expect("]").map(|()| Expr::Sequence(first, last));
         }
@@ -185,7 +187,7 @@ impl<'t> Parser<'t> {
             "false" => Ok(Expr::Bool(false)),
             "null" => Ok(Expr::Null),
             "undefined" => Ok(Expr::Missing),
-            name if self.scanner.sign("(") => self.call(name, at),
+            name if self.scanner.symbol("(") => self.call(name, at),
             _ if self.scanner.text[..at].ends_with('-') => {
                 self.resolve(word, at, "write a key with a dash in quotes, as in payload.'a-b'")
             }
@@ -212,15 +214,15 @@ impl<'t> Parser<'t> {
     }
 
     fn call(&mut self, name: &str, at: usize) -> Parsed<Expr> {
-        let function = functions::find(name).map_err(|why| self.scanner.wrong(at, why))?;
+        let function = functions::find(name).map_err(|why| self.scanner.error_at(at, why))?;
         let arguments = self.list(")")?;
-        function.check(&arguments).map_err(|why| self.scanner.wrong(at, why))?;
+        function.check(&arguments).map_err(|why| self.scanner.error_at(at, why))?;
         let regex = match (&function.body, arguments.get(1)) {
             (Body::Regex(_), Some(Expr::Text(pattern))) => Some(crate::pattern::Pattern::compile(pattern)),
             (Body::Regex(_), _) => Some(Err("the pattern is computed: write it as a text in quotes".to_owned())),
             (Body::Plain(_), _) => None,
         };
-        let regex = regex.transpose().map_err(|why| self.scanner.wrong(at, why))?.map(Box::new);
+        let regex = regex.transpose().map_err(|why| self.scanner.error_at(at, why))?.map(Box::new);
         Ok(Expr::Call { function, arguments, regex, span: at..self.scanner.end })
     }
 }

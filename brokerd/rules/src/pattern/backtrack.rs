@@ -6,12 +6,12 @@ use regex_automata::nfa::thompson::State;
 use regex_automata::util::primitives::StateID;
 
 use super::Pattern;
-use crate::budget::{BYTES_OF_STEP, Budget};
+use crate::budget::{BYTES_PER_STEP, Budget};
 use crate::error::Result;
 
 const UNSET: usize = usize::MAX;
 /// Visiting a state costs as much as reading this many bytes.
-const BYTES_OF_STATE: usize = 5;
+const BYTES_PER_STATE: usize = 5;
 
 enum Task {
     Try(StateID, usize),
@@ -53,7 +53,7 @@ impl<'s> Backtracker<'s> {
         self.base = start;
         let last = if nfa.is_always_start_anchored() { 0 } else { self.text.len() };
         while start <= last {
-            let rest = self.text[start..last].iter().take((1 + budget.steps_left()) * BYTES_OF_STEP);
+            let rest = self.text[start..last].iter().take((1 + budget.steps_left()) * BYTES_PER_STEP);
             let skipped = rest.take_while(|byte| !first_bytes[usize::from(**byte)]).count();
             budget.read(skipped)?;
             start += skipped;
@@ -80,7 +80,7 @@ impl<'s> Backtracker<'s> {
     fn follow(&mut self, mut id: StateID, mut at: usize, budget: &mut Budget) -> Result<bool> {
         let (Pattern { nfa, end_marks, .. }, text) = (self.pattern, self.text);
         loop {
-            budget.read(BYTES_OF_STATE)?;
+            budget.read(BYTES_PER_STATE)?;
             let (next, length) = match nfa.state(id) {
                 State::ByteRange { trans } => {
                     (text.get(at).filter(|it| (trans.start..=trans.end).contains(it)).map(|_| trans.next), 1)

@@ -13,13 +13,13 @@ use regex_automata::hybrid::dfa::DFA;
 use regex_automata::nfa::thompson::{NFA, State};
 
 use self::backtrack::Backtracker;
-use self::scan::{Scan, Scanned};
+use self::scan::{Scan, ScanResult};
 use crate::budget::Budget;
 use crate::error::Result;
 
-const MAX_BYTES: usize = 1 << 20;
+const MAX_NFA_SIZE: usize = 1 << 20;
 /// For a shorter text, a DFA takes longer to build than it saves.
-const LONG_TEXT: usize = 1024;
+const MIN_DFA_TEXT_LEN: usize = 1024;
 
 #[derive(Debug)]
 pub(crate) struct Pattern {
@@ -40,7 +40,7 @@ impl Pattern {
     /// As in EMQX, a pattern matches bytes, unless it needs Unicode.
     pub(crate) fn compile(pattern: &str) -> Result<Self, String> {
         let pattern = syntax::translate(pattern);
-        let nfa = automaton(&pattern, false).or_else(|_| automaton(&pattern, true))?;
+        let nfa = build_nfa(&pattern, false).or_else(|_| build_nfa(&pattern, true))?;
         let dfa = DFA::builder().configure(DFA::config().unicode_word_boundary(true)).build_from_nfa(nfa.clone()).ok();
         let names: Vec<_> = nfa.group_info().pattern_names(PatternID::ZERO).collect();
         let (end_marks, groups) =
@@ -50,33 +50,37 @@ impl Pattern {
             forks_before.push(forks);
             forks += usize::from(matches!(state, State::Union { .. } | State::BinaryUnion { .. }));
         }
-        let (first_bytes, all_bytes) = (bytes_of(&nfa, true), bytes_of(&nfa, false));
+        let (first_bytes, all_bytes) = (reachable_bytes(&nfa, true), reachable_bytes(&nfa, false));
         Ok(Self { nfa, dfa, groups, end_marks, first_bytes, all_bytes, forks_before, forks })
     }
 
     pub(crate) fn search<'s>(&'s self, text: &'s [u8], budget: &mut Budget) -> Result<Search<'s>> {
         budget.step(2)?;
-        let scan =
-            self.dfa.as_ref().filter(|_| text.len() >= LONG_TEXT).map(|dfa| Scan::new(dfa, budget)).transpose()?;
+        let scan = self
+            .dfa
+            .as_ref()
+            .filter(|_| text.len() >= MIN_DFA_TEXT_LEN)
+            .map(|dfa| Scan::new(dfa, budget))
+            .transpose()?;
         Ok(Search { pattern: self, text, scan, backtracker: Backtracker::new(self, text), last: None })
     }
 }
 
-fn automaton(pattern: &str, is_unicode: bool) -> Result<NFA, String> {
+fn build_nfa(pattern: &str, is_unicode: bool) -> Result<NFA, String> {
     let built = NFA::compiler()
         .syntax(regex_automata::util::syntax::Config::new().unicode(is_unicode).utf8(false))
-        .configure(NFA::config().utf8(false).nfa_size_limit(Some(MAX_BYTES)))
+        .configure(NFA::config().utf8(false).nfa_size_limit(Some(MAX_NFA_SIZE)))
         .build(pattern);
     built.map_err(|error| {
         let text = error
             .source()
-            .map_or_else(|| format!("it exceeds the size limit of {MAX_BYTES} bytes"), |it| it.to_string());
+            .map_or_else(|| format!("it exceeds the size limit of {MAX_NFA_SIZE} bytes"), |it| it.to_string());
         let reason = text.lines().last().unwrap_or_default().trim_start_matches("error: ").trim_end_matches('.');
         format!("the pattern is refused: {reason}. Write it in the syntax of Rust's crate regex")
     })
 }
 
-fn bytes_of(nfa: &NFA, only_first: bool) -> [bool; 256] {
+fn reachable_bytes(nfa: &NFA, only_first: bool) -> [bool; 256] {
     let (mut bytes, mut seen, mut open) = ([false; 256], vec![false; nfa.states().len()], vec![nfa.start_anchored()]);
     while let Some(id) = open.pop() {
         let mut transitions = &[][..];
@@ -111,8 +115,8 @@ pub(crate) struct Search<'s> {
 impl Search<'_> {
     pub(crate) fn has_match(mut self, budget: &mut Budget) -> Result<bool> {
         match self.scan(0, budget)? {
-            Scanned::Unknown => self.backtracker.find(0, None, budget),
-            scanned => Ok(scanned != Scanned::NoMatch),
+            ScanResult::Unknown => self.backtracker.find(0, None, budget),
+            scanned => Ok(scanned != ScanResult::NoMatch),
         }
     }
 
@@ -120,21 +124,21 @@ impl Search<'_> {
         let mut from = self.last.as_ref().map_or(0, |last| last.end);
         let last_empty = self.last.take().filter(Range::is_empty).map(|last| last.end);
         match self.scan(from, budget)? {
-            Scanned::NoMatch => return Ok(None),
+            ScanResult::NoMatch => return Ok(None),
             // No match ends earlier, so none begins before a byte that it cannot contain.
-            Scanned::FirstEnd(end) => {
+            ScanResult::FirstEnd(end) => {
                 let barrier = self.text[from..end].iter().rposition(|byte| !self.pattern.all_bytes[usize::from(*byte)]);
                 from += barrier.map_or(0, |at| at + 1);
             }
-            Scanned::Unknown => {}
+            ScanResult::Unknown => {}
         }
         self.last = if self.backtracker.find(from, last_empty, budget)? { self.group(0) } else { None };
         Ok(self.last.clone())
     }
 
-    fn scan(&mut self, from: usize, budget: &mut Budget) -> Result<Scanned> {
-        let scanned = self.scan.as_mut().map_or(Ok(Scanned::Unknown), |scan| scan.run(self.text, from, budget))?;
-        if scanned == Scanned::Unknown {
+    fn scan(&mut self, from: usize, budget: &mut Budget) -> Result<ScanResult> {
+        let scanned = self.scan.as_mut().map_or(Ok(ScanResult::Unknown), |scan| scan.run(self.text, from, budget))?;
+        if scanned == ScanResult::Unknown {
             self.scan = None;
         }
         Ok(scanned)

@@ -4,11 +4,11 @@
 use regex_automata::Input;
 use regex_automata::hybrid::dfa::{Cache, DFA};
 
-use crate::budget::{BYTES_OF_STEP, Budget};
+use crate::budget::{BYTES_PER_STEP, Budget};
 use crate::error::Result;
 
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Scanned {
+pub(super) enum ScanResult {
     NoMatch,
     /// The earliest position at which a match ends.
     FirstEnd(usize),
@@ -19,7 +19,7 @@ pub(super) enum Scanned {
 pub(super) struct Scan<'s> {
     dfa: &'s DFA,
     cache: Box<Cache>,
-    steps_of_transition: usize,
+    transition_cost: usize,
     transitions_left: usize,
 }
 
@@ -29,17 +29,17 @@ impl<'s> Scan<'s> {
         budget.step(4 * steps_of_transition)?;
         // The other half is for backtracking, which suits some patterns better.
         let transitions_left = budget.steps_left() / 2 / steps_of_transition;
-        Ok(Self { dfa, cache: Box::new(dfa.create_cache()), steps_of_transition, transitions_left })
+        Ok(Self { dfa, cache: Box::new(dfa.create_cache()), transition_cost: steps_of_transition, transitions_left })
     }
 
-    pub(super) fn run(&mut self, text: &[u8], mut at: usize, budget: &mut Budget) -> Result<Scanned> {
+    pub(super) fn run(&mut self, text: &[u8], mut at: usize, budget: &mut Budget) -> Result<ScanResult> {
         let (dfa, cache) = (self.dfa, &mut *self.cache);
         let Ok(mut state) = dfa.start_state_forward(cache, &Input::new(text).range(at..)) else {
-            return Ok(Scanned::Unknown);
+            return Ok(ScanResult::Unknown);
         };
         while !state.is_tagged() && at < text.len() {
             let (start, mut previous) = (at, state);
-            for byte in &text[at..text.len().min(at + 1 + budget.steps_left() * BYTES_OF_STEP)] {
+            for byte in &text[at..text.len().min(at + 1 + budget.steps_left() * BYTES_PER_STEP)] {
                 (previous, state, at) = (state, dfa.next_state_untagged(cache, state, *byte), at + 1);
                 if state.is_tagged() {
                     break;
@@ -48,19 +48,19 @@ impl<'s> Scan<'s> {
             budget.read(at - start)?;
             if state.is_unknown() && self.transitions_left > 0 {
                 self.transitions_left -= 1;
-                budget.step(self.steps_of_transition)?;
+                budget.step(self.transition_cost)?;
                 state = dfa.next_state(cache, previous, text[at - 1]).unwrap_or(state);
             }
         }
         Ok(match state {
             // The DFA reports a match one byte late.
-            _ if state.is_match() => Scanned::FirstEnd(at - 1),
-            _ if state.is_dead() => Scanned::NoMatch,
-            _ if state.is_tagged() => Scanned::Unknown,
+            _ if state.is_match() => ScanResult::FirstEnd(at - 1),
+            _ if state.is_dead() => ScanResult::NoMatch,
+            _ if state.is_tagged() => ScanResult::Unknown,
             _ => match dfa.next_eoi_state(cache, state) {
-                Ok(state) if state.is_match() => Scanned::FirstEnd(at),
-                Ok(_) => Scanned::NoMatch,
-                Err(_) => Scanned::Unknown,
+                Ok(state) if state.is_match() => ScanResult::FirstEnd(at),
+                Ok(_) => ScanResult::NoMatch,
+                Err(_) => ScanResult::Unknown,
             },
         })
     }

@@ -3,7 +3,7 @@
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, percent_encode};
 
 use super::Scope;
-use super::places::Place;
+use super::escape_context::EscapeContext;
 use crate::budget::Budget;
 use crate::error::{Failure, Result};
 use crate::json;
@@ -13,49 +13,51 @@ use crate::value::{Value, utf8};
 pub(super) const RESERVED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_').remove(b'~');
 
 pub(super) fn write(
-    place: Place,
+    place: EscapeContext,
     value: &Value<'_>,
     scope: &Scope<'_, '_>,
     out: &mut Vec<u8>,
     budget: &mut Budget,
 ) -> Result<()> {
     match (place, value) {
-        (Place::Json, Value::Text(text)) => return write_json_text(budget.utf8(text)?, out, budget),
-        (Place::Json, _) | (Place::JsonString, Value::Missing | Value::Null | Value::Text(_)) => {
+        (EscapeContext::Json, Value::Text(text)) => return write_json_text(budget.utf8(text)?, out, budget),
+        (EscapeContext::Json, _) | (EscapeContext::JsonString, Value::Missing | Value::Null | Value::Text(_)) => {
             return json::write(value, out, budget);
         }
-        (Place::InJsonString, _) => {}
+        (EscapeContext::InJsonString, _) => {}
         (_, Value::Missing) => return Err(Failure::new("the value is missing: test for it, or use coalesce")),
-        (Place::Topic | Place::Url, Value::Null) => return Err(Failure::new("the value is null: test for it")),
-        (Place::Text, _) => return json::write_plain(value, out, budget),
+        (EscapeContext::Topic | EscapeContext::Url, Value::Null) => {
+            return Err(Failure::new("the value is null: test for it"));
+        }
+        (EscapeContext::Text, _) => return json::write_plain(value, out, budget),
         _ => {}
     }
     let begin = out.len();
     json::write_plain(value, out, budget)?;
     let plain = out.split_off(begin);
-    if !matches!(place, Place::JsonString | Place::InJsonString | Place::Line) {
+    if !matches!(place, EscapeContext::JsonString | EscapeContext::InJsonString | EscapeContext::Line) {
         budget.scan(plain.len())?;
     }
     match place {
-        Place::JsonString | Place::InJsonString => {
+        EscapeContext::JsonString | EscapeContext::InJsonString => {
             json::write_string(utf8(&plain)?, out, budget)?;
-            if place == Place::InJsonString {
+            if place == EscapeContext::InJsonString {
                 out.remove(begin);
                 out.pop();
             }
         }
-        Place::Url => percent_encode(&plain, RESERVED).for_each(|part| out.extend_from_slice(part.as_bytes())),
-        Place::Topic if plain.contains(&b'/') && is_name_of_client(&plain, scope) => {
+        EscapeContext::Url => percent_encode(&plain, RESERVED).for_each(|part| out.extend_from_slice(part.as_bytes())),
+        EscapeContext::Topic if plain.contains(&b'/') && is_client_name(&plain, scope) => {
             return Err(Failure::new("the client id or user name contains `/`, and would add a level"));
         }
-        Place::Text | Place::Json | Place::Topic => out.extend(&plain),
+        EscapeContext::Text | EscapeContext::Json | EscapeContext::Topic => out.extend(&plain),
         _ if plain.iter().any(|byte| matches!(byte, b'\r' | b'\n')) => {
             return Err(Failure::new("the value contains a line break"));
         }
-        Place::Line => out.extend(&plain),
+        EscapeContext::Line => out.extend(&plain),
         _ => write_line_protocol(place, value, utf8(&plain)?, out)?,
     }
-    budget.build((out.len() - begin).saturating_sub(plain.len()))
+    budget.allocate((out.len() - begin).saturating_sub(plain.len()))
 }
 
 /// Valid JSON goes in as it is, and other text becomes a string.
@@ -67,24 +69,24 @@ fn write_json_text(text: &str, out: &mut Vec<u8>, budget: &mut Budget) -> Result
     }
     // Its line breaks are outside of strings, and would split a line.
     budget
-        .build(text.len())
+        .allocate(text.len())
         .map(|()| out.extend(bare.bytes().map(|it| if matches!(it, b'\r' | b'\n') { b' ' } else { it })))
 }
 
-fn is_name_of_client(text: &[u8], scope: &Scope<'_, '_>) -> bool {
+fn is_client_name(text: &[u8], scope: &Scope<'_, '_>) -> bool {
     let publisher = scope.fields.input.publisher();
     publisher.is_some_and(|it| [Some(it.client_id), it.username].into_iter().flatten().any(|it| it.as_bytes() == text))
 }
 
-fn write_line_protocol(place: Place, value: &Value<'_>, text: &str, out: &mut Vec<u8>) -> Result<()> {
+fn write_line_protocol(place: EscapeContext, value: &Value<'_>, text: &str, out: &mut Vec<u8>) -> Result<()> {
     let is_number = || Value::parse_number(text.as_bytes()).is_some() && !text.starts_with('+');
     let (special, quote): (&[u8], &[u8]) = match (place, value) {
-        (Place::InFieldString, _) => (b"\"\\", b""),
+        (EscapeContext::InFieldString, _) => (b"\"\\", b""),
         (_, Value::Null) => return Err(Failure::new("line protocol has no null: test for it in WHERE")),
-        (Place::Field, _) if is_number() || matches!(text, "true" | "false") => (b"", b""),
-        (Place::Field, _) => (b"\"\\", b"\""),
-        (Place::Number, _) if is_number() => (b"", b""),
-        (Place::Number, _) => return Err(value.is_not("a number")),
+        (EscapeContext::Field, _) if is_number() || matches!(text, "true" | "false") => (b"", b""),
+        (EscapeContext::Field, _) => (b"\"\\", b"\""),
+        (EscapeContext::Number, _) if is_number() => (b"", b""),
+        (EscapeContext::Number, _) => return Err(value.type_error("a number")),
         // Not all versions of InfluxDB can escape a backslash here.
         _ if text.contains('\\') || text.chars().any(char::is_control) => {
             return Err(Failure::new(
@@ -92,8 +94,10 @@ fn write_line_protocol(place: Place, value: &Value<'_>, text: &str, out: &mut Ve
             ));
         }
         _ if text.is_empty() => return Err(Failure::new("a name or tag of line protocol cannot be empty")),
-        (Place::Measurement, _) if text.starts_with('#') => return Err(Failure::new("`#` would begin a comment")),
-        (Place::Measurement, _) => (b", ", b""),
+        (EscapeContext::Measurement, _) if text.starts_with('#') => {
+            return Err(Failure::new("`#` would begin a comment"));
+        }
+        (EscapeContext::Measurement, _) => (b", ", b""),
         _ => (b",= ", b""),
     };
     out.extend(quote);

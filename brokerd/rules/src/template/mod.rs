@@ -2,15 +2,15 @@
 //! from a device stays text.
 
 mod escape;
+mod escape_context;
 pub(crate) mod named;
-mod places;
 pub(crate) mod saved;
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use md5::{Digest, Md5};
 
-use self::places::Place;
+use self::escape_context::EscapeContext;
 use crate::budget::Budget;
 use crate::error::{Result, excerpt, suggestion};
 use crate::evaluate::element;
@@ -19,7 +19,7 @@ use crate::query::Query;
 use crate::scanner::{Number, Parsed, Scanner};
 use crate::value::{Entry, Value, find};
 
-const MAX_TEXT: usize = 16 << 10;
+const MAX_TEMPLATE_LEN: usize = 16 << 10;
 
 /// What the result of a template is for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -49,8 +49,8 @@ struct Part {
     /// Empty for the whole row.
     path: Vec<Key>,
     /// The placeholder as written, for error messages.
-    shown: String,
-    place: Place,
+    source: String,
+    context: EscapeContext,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -69,8 +69,8 @@ pub(crate) struct Scope<'s, 'a> {
 
 impl Template {
     pub(crate) fn parse(text: &str, purpose: Purpose) -> Parsed<Self> {
-        if text.len() > MAX_TEXT {
-            return Err(format!("has {} bytes, but at most {MAX_TEXT} are allowed: shorten it", text.len()));
+        if text.len() > MAX_TEMPLATE_LEN {
+            return Err(format!("has {} bytes, but at most {MAX_TEMPLATE_LEN} are allowed: shorten it", text.len()));
         }
         let text = if purpose == Purpose::Line { text.trim() } else { text };
         let digest = STANDARD.encode(&Md5::new().chain_update([purpose as u8]).chain_update(text).finalize()[..6]);
@@ -78,17 +78,17 @@ impl Template {
         while let Some(begin) = text[at..].find("${").map(|found| at + found) {
             template.end += &text[at..begin];
             let mut scanner = Scanner::new(text, begin + 2);
-            if scanner.sign("$}") {
+            if scanner.symbol("$}") {
                 template.end.push('$');
             } else {
-                let path = path(&mut scanner).map_err(|why| why + ": write ${a.b}, or ${$} for a dollar sign")?;
+                let path = parse_path(&mut scanner).map_err(|why| why + ": write ${a.b}, or ${$} for a dollar sign")?;
                 let (before, shown) = (std::mem::take(&mut template.end), excerpt(&text[begin..scanner.end]));
-                template.parts.push(Part { before, path, shown, place: Place::Text });
+                template.parts.push(Part { before, path, source: shown, context: EscapeContext::Text });
             }
             at = scanner.end;
         }
         template.end += &text[at..];
-        places::assign(&mut template, purpose)?;
+        escape_context::assign(&mut template, purpose)?;
         Ok(template)
     }
 
@@ -119,16 +119,16 @@ impl Template {
                 && known().all(|known| known != &**name)
             {
                 let remedy = suggestion(name, known(), &format!("select it, or write ${{payload.{}}}", excerpt(name)));
-                let unknown = || format!("`{}` is no field of the rule or the message: {remedy}", part.shown);
-                return Err(crate::input::field_of_emqx(name).unwrap_or_else(unknown));
+                let unknown = || format!("`{}` is no field of the rule or the message: {remedy}", part.source);
+                return Err(crate::input::emqx_only_field(name).unwrap_or_else(unknown));
             }
         }
         Ok(())
     }
 
     pub(crate) fn render(&self, scope: &Scope<'_, '_>, budget: &mut Budget) -> Result<Vec<u8>> {
-        self.fill(budget, |part, out, budget| match part.place {
-            Place::Text | Place::Line | Place::Json if part.path.is_empty() => {
+        self.fill(budget, |part, out, budget| match part.context {
+            EscapeContext::Text | EscapeContext::Line | EscapeContext::Json if part.path.is_empty() => {
                 crate::json::write_object(scope.row, out, budget)
             }
             place => escape::write(place, &scope.get(&part.path, budget)?, scope, out, budget),
@@ -136,7 +136,7 @@ impl Template {
     }
 
     /// Whether a text has the fixed parts of this template, in their order.
-    pub(crate) fn could_have_made(&self, text: &str) -> bool {
+    pub(crate) fn could_render(&self, text: &str) -> bool {
         if self.is_constant() {
             return text == self.end;
         }
@@ -153,11 +153,11 @@ impl Template {
     ) -> Result<Vec<u8>> {
         let mut out = Vec::with_capacity(self.end.len() + 128);
         for part in &self.parts {
-            budget.build(part.before.len())?;
+            budget.allocate(part.before.len())?;
             out.extend_from_slice(part.before.as_bytes());
-            write(part, &mut out, budget).map_err(|failure| failure.within(format_args!("`{}`", part.shown)))?;
+            write(part, &mut out, budget).map_err(|failure| failure.context(format_args!("`{}`", part.source)))?;
         }
-        budget.build(self.end.len())?;
+        budget.allocate(self.end.len())?;
         out.extend_from_slice(self.end.as_bytes());
         Ok(out)
     }
@@ -172,15 +172,15 @@ impl Template {
     }
 }
 
-fn path(scanner: &mut Scanner<'_>) -> Parsed<Vec<Key>> {
-    if scanner.dot() && scanner.sign("}") {
+fn parse_path(scanner: &mut Scanner<'_>) -> Parsed<Vec<Key>> {
+    if scanner.dot() && scanner.symbol("}") {
         return Ok(Vec::new());
     }
-    let mut path = vec![Key::Name(key(scanner)?)];
-    while !scanner.sign("}") {
+    let mut path = vec![Key::Name(parse_key(scanner)?)];
+    while !scanner.symbol("}") {
         if scanner.dot() {
-            path.push(Key::Name(key(scanner)?));
-        } else if scanner.sign("[") {
+            path.push(Key::Name(parse_key(scanner)?));
+        } else if scanner.symbol("[") {
             let before = *scanner;
             let Some(Number::Int(index @ (..=-1 | 1..))) = scanner.number()? else {
                 return Err(before.expected("a position from 1"));
@@ -195,9 +195,9 @@ fn path(scanner: &mut Scanner<'_>) -> Parsed<Vec<Key>> {
 }
 
 /// A placeholder has no subtraction, so its keys may have dashes.
-fn key(scanner: &mut Scanner<'_>) -> Parsed<Box<str>> {
+fn parse_key(scanner: &mut Scanner<'_>) -> Parsed<Box<str>> {
     let mut key = String::from(scanner.key()?);
-    while scanner.text[scanner.end..].starts_with('-') && scanner.sign("-") {
+    while scanner.text[scanner.end..].starts_with('-') && scanner.symbol("-") {
         key = key + "-" + scanner.word().unwrap_or_default();
     }
     Ok(key.into())

@@ -6,7 +6,7 @@ use std::borrow::Cow;
 use percent_encoding::percent_encode;
 
 use super::escape::RESERVED;
-use super::places::Place;
+use super::escape_context::EscapeContext;
 use super::{Key, Part, Purpose, Template};
 use crate::error::suggestion;
 
@@ -47,7 +47,7 @@ impl NamedTemplate {
         let template = Template::parse(text, if syntax == Syntax::Json { Purpose::Body } else { Purpose::Url })?;
         if let Some(part) = template.parts.iter().find(|part| !names.contains(&name(part))) {
             let remedy = suggestion(name(part), names.iter().copied(), &format!("use {}", names.join(", ")));
-            return Err(format!("`{}` is no placeholder here: {remedy}", part.shown));
+            return Err(format!("`{}` is no placeholder here: {remedy}", part.source));
         }
         if syntax == Syntax::Json && !template.is_json {
             return Err("is not JSON: correct it, or set the header Content-Type to that of a form".into());
@@ -73,21 +73,21 @@ impl NamedTemplate {
         for part in &self.template.parts {
             out.extend_from_slice(part.before.as_bytes());
             match value(name(part)) {
-                Filling::Literal(text) if part.place == Place::Json => out.extend_from_slice(text.as_bytes()),
-                Filling::Literal(text) => self.write(part.place, text.as_bytes(), &mut out)?,
-                Filling::Text(text) => self.write(part.place, &text, &mut out)?,
+                Filling::Literal(text) if part.context == EscapeContext::Json => out.extend_from_slice(text.as_bytes()),
+                Filling::Literal(text) => self.write(part.context, text.as_bytes(), &mut out)?,
+                Filling::Text(text) => self.write(part.context, &text, &mut out)?,
             }
         }
         out.extend_from_slice(self.template.end.as_bytes());
         Ok(out)
     }
 
-    fn write(&self, place: Place, text: &[u8], out: &mut Vec<u8>) -> Result<(), Unfit> {
+    fn write(&self, place: EscapeContext, text: &[u8], out: &mut Vec<u8>) -> Result<(), Unfit> {
         let is_dots = |segment: &[u8]| matches!(segment, b"." | b"..");
         match self.syntax {
             Syntax::Json => {
                 let quoted = serde_json::to_vec(std::str::from_utf8(text).map_err(|_| Unfit)?).map_err(|_| Unfit)?;
-                let quotes = usize::from(place == Place::InJsonString);
+                let quotes = usize::from(place == EscapeContext::InJsonString);
                 out.extend_from_slice(&quoted[quotes..quoted.len() - quotes]);
             }
             // Servers resolve dots in a path, and some do it after they have decoded the slashes.
@@ -145,14 +145,14 @@ mod tests {
     }
 
     #[test]
-    fn header_refuses_what_it_cannot_carry() {
+    fn header_refuses_unsafe_values() {
         let header = |text| filled("${user}", Syntax::Header, text);
         assert_eq!(header("a \"b\" ü").unwrap(), "a \"b\" ü");
         assert_eq!([header("a\r\nX: y"), header("admin "), header("\0")], [None, None, None]);
     }
 
     #[test]
-    fn mistakes_have_a_remedy() {
+    fn errors_suggest_a_fix() {
         let why = |text, syntax| NamedTemplate::parse(text, syntax, &["username"]).unwrap_err();
         assert!(why("${usernam}", Syntax::Raw).contains("username"));
         assert!(why("${client_attrs.site}", Syntax::Raw).contains("`${client_attrs.site}` is no placeholder"));

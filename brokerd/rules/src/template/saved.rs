@@ -14,10 +14,10 @@ use crate::json;
 use crate::value::{Text, Value, find};
 
 /// Each row of a FOREACH would repeat the whole message. So it keeps only these fields, and only small values.
-const FIELDS_IN_LOOP: [&str; 5] = ["clientid", "username", "topic", "timestamp", "payload"];
-const MAX_VALUE_IN_LOOP: usize = 1024;
+const LOOP_FIELDS: [&str; 5] = ["clientid", "username", "topic", "timestamp", "payload"];
+const MAX_LOOP_VALUE_SIZE: usize = 1024;
 /// A rule may pick a number from a large message, whose payload must not fill the queue then.
-const MAX_VALUE: usize = 4096;
+const MAX_VALUE_SIZE: usize = 4096;
 /// A large value leaves this many bytes for the small values after it.
 const SPARE_BYTES: usize = 2048;
 
@@ -31,10 +31,9 @@ pub(crate) fn save<'t>(
     budget: &mut Budget,
 ) -> Result<Vec<u8>> {
     let fields = match is_in_loop {
-        true => FIELDS_IN_LOOP
-            .into_iter()
-            .map(|it| Ok((it.into(), scope.fields.get(it, budget)?)))
-            .collect::<Result<_>>()?,
+        true => {
+            LOOP_FIELDS.into_iter().map(|it| Ok((it.into(), scope.fields.get(it, budget)?))).collect::<Result<_>>()?
+        }
         false => scope.fields.all(budget)?,
     };
     // An object in the row may be only a part of its field, as in `SELECT payload.a`.
@@ -42,8 +41,9 @@ pub(crate) fn save<'t>(
         matches!(find(scope.row, name), None | Some(Value::Object(_)))
             && scope.aliases.iter().all(|it| it.as_bytes() != name)
     };
-    let most = if is_in_loop { MAX_VALUE_IN_LOOP } else { MAX_VALUE.max(body.len()) };
-    let mut writer = Writer { out: Vec::with_capacity(512), body, room, most, has_omitted: false };
+    let most = if is_in_loop { MAX_LOOP_VALUE_SIZE } else { MAX_VALUE_SIZE.max(body.len()) };
+    let mut writer =
+        Writer { out: Vec::with_capacity(512), body, capacity: room, max_value_size: most, has_omitted: false };
     writer.out.extend(b"[[");
     scope.row.iter().try_for_each(|(name, value)| writer.add(name, value, budget))?;
     writer.out.extend(b"],[");
@@ -68,9 +68,9 @@ fn name_of(path: &[Key]) -> String {
 struct Writer<'w> {
     out: Vec<u8>,
     body: &'w [u8],
-    room: usize,
+    capacity: usize,
     /// In bytes.
-    most: usize,
+    max_value_size: usize,
     has_omitted: bool,
 }
 
@@ -80,13 +80,13 @@ impl Writer<'_> {
         budget.visit(4)?;
         out.extend(if out.ends_with(b"[") { &b"["[..] } else { b",[" });
         json::write_string(budget.utf8(name)?, out, budget)?;
-        let (begin, left) = (out.len(), self.room.saturating_sub(out.len()));
-        let most = self.most.min(left - SPARE_BYTES.min(left / 2));
+        let (begin, left) = (out.len(), self.capacity.saturating_sub(out.len()));
+        let most = self.max_value_size.min(left - SPARE_BYTES.min(left / 2));
         let form: &[u8] = match value {
             Value::Missing => b"]",
             Value::Text(text) if **text == *self.body => br#",null,"body"]"#,
             Value::Text(text) if text.len() > most => OMITTED,
-            _ => budget.optional(most, |budget| write(value, out, budget)).unwrap_or(OMITTED),
+            _ => budget.run_optional(most, |budget| write(value, out, budget)).unwrap_or(OMITTED),
         };
         if form == OMITTED {
             out.truncate(begin);
@@ -114,14 +114,14 @@ fn write(value: &Value<'_>, out: &mut Vec<u8>, budget: &mut Budget) -> Result<&'
 type List<'a> = Vec<(Text<'a>, Option<Value<'a>>)>;
 
 #[derive(Default)]
-pub(crate) struct Saved<'a> {
+pub(crate) struct SavedValues<'a> {
     row: Option<List<'a>>,
     fields: List<'a>,
     placeholders: List<'a>,
     payload: OnceCell<Option<Value<'a>>>,
 }
 
-impl<'a> Saved<'a> {
+impl<'a> SavedValues<'a> {
     pub(crate) fn read(text: &'a [u8], body: &'a [u8], budget: &mut Budget) -> Option<Self> {
         let entry = |entry: &Value<'a>| {
             let [Value::Text(name), rest @ ..] = entry.as_array().ok()? else { return None };
@@ -144,7 +144,7 @@ impl<'a> Saved<'a> {
     }
 
     /// For an output without saved values. The queue knows its publisher and topic, and its body may be the row.
-    pub(crate) fn of_queue(fields: &Fields<'a>, row: Option<&'a [u8]>, budget: &mut Budget) -> Self {
+    pub(crate) fn from_queue(fields: &Fields<'a>, row: Option<&'a [u8]>, budget: &mut Budget) -> Self {
         let row = row.and_then(|row| json::parse(&Text::Borrowed(row), budget).ok());
         let row = row.as_ref().and_then(|row| row.as_object().ok());
         let known = ["clientid", "username", "topic"].map(|name| (name.into(), fields.get(name, budget).ok()));
@@ -163,7 +163,7 @@ impl<'a> Saved<'a> {
         let scope = Scope { row: &[], aliases: &[], fields };
         let filled = template.fill(budget, |part, out, budget| {
             let value = self.get(&part.path, &scope, budget).ok_or_else(|| Failure::new("the value was not saved"))?;
-            escape::write(part.place, &value, &scope, out, budget)
+            escape::write(part.context, &value, &scope, out, budget)
         });
         filled.ok()
     }

@@ -71,7 +71,7 @@ fn device_cannot_choose_a_reserved_topic() {
 }
 
 #[test]
-fn action_with_a_mistake_is_refused() {
+fn invalid_action_is_refused() {
     for (actions, wanted) in [
         (json!(["http:shp"]), "actions: action 1: there is no bridge `shp`: did you mean `shop`?"),
         (json!(["console", "kafka:shop"]), "action 2: `shop` is not of the type `kafka`: write \"http:shop\""),
@@ -84,10 +84,10 @@ fn action_with_a_mistake_is_refused() {
         (republish(json!({"topic": "a", "retian": true})), "`retian` is unknown"),
         (republish(json!({"topic": "${rooom}"})), "did you mean `room`?"),
     ] {
-        let found = mistake("SELECT 1 AS room FROM \"t\"", actions);
+        let found = compile_error("SELECT 1 AS room FROM \"t\"", actions);
         assert!(found.contains(wanted), "{found}");
     }
-    assert!(mistake("SELECT * FROM \"$events/#\"", json!(["reject"])).contains("cannot be rejected"));
+    assert!(compile_error("SELECT * FROM \"$events/#\"", json!(["reject"])).contains("cannot be rejected"));
 }
 
 #[test]
@@ -101,7 +101,7 @@ fn failed_row_sends_the_original_to_on_error() {
 }
 
 #[test]
-fn each_rule_runs_once_in_a_chain_of_at_most_eight() {
+fn republish_chains_are_bounded() {
     let message = Message::new("0", &[], b"");
     assert_eq!(topics(&run(vec![forward("a", "0", "1"), forward("b", "1", "0")], &message).0), ["1", "0"]);
     let long = (0..10).map(|at| forward(&format!("r{at}"), &at.to_string(), &(at + 1).to_string()));
@@ -115,7 +115,7 @@ fn each_rule_runs_once_in_a_chain_of_at_most_eight() {
 }
 
 #[test]
-fn rejected_message_has_only_the_outputs_of_that_rule() {
+fn reject_discards_outputs_of_other_rules() {
     let actions = json!(["reject", {"function": "republish", "args": {"topic": "invalid"}}]);
     let rules =
         vec![forward("a", "t", "copy"), definition("z", "SELECT * FROM \"t\" WHERE NOT is_json(payload)", actions)];
@@ -126,7 +126,7 @@ fn rejected_message_has_only_the_outputs_of_that_rule() {
 }
 
 #[test]
-fn rule_runs_once_for_several_sources_and_never_if_disabled() {
+fn only_enabled_rules_run_and_once() {
     let twice = definition("a", "SELECT qos FROM \"t/#\", \"t/+\"", json!(["postgres:db"]));
     let (outcome, _) =
         run(vec![twice, Definition { enable: false, ..forward("b", "#", "x") }], &Message::new("t/1", &[], b""));
@@ -135,7 +135,7 @@ fn rule_runs_once_for_several_sources_and_never_if_disabled() {
 }
 
 #[test]
-fn output_inherits_the_marks_of_bridges() {
+fn output_inherits_bridge_loop_markers() {
     let marks = bridge::Marks { own: "b".into(), siblings: vec![] };
     let marked = |payload: &[u8]| {
         let mut properties = Vec::new();
@@ -147,7 +147,7 @@ fn output_inherits_the_marks_of_bridges() {
 }
 
 #[test]
-fn set_finds_exactly_the_topics_of_its_filters() {
+fn may_match_agrees_with_topic_matching() {
     let topics = ["a", "b", "a/", "/a", "/", "a/b", "a/b/c", "b/a", "é/ß", "$own/a"];
     for filter in ["a", "a/#", "a/+", "+/a", "+", "#", "/#", "+/", "a/+/c", "é/ß", "$own/+"] {
         let set = RuleSet::new(vec![Arc::new(rule(&format!("SELECT * FROM \"{filter}\""), json!(["console"])))]);

@@ -25,7 +25,7 @@ fn assert_corrected(fields: &str, payload: &[u8], wrong: &Sink, right: &Sink) {
 }
 
 #[test]
-fn waiting_output_equals_a_new_one() {
+fn queued_output_gets_changed_templates() {
     let payload = "{\"a\": [1.10], \"b\": 89000000000000000001, \"c\": \"\\u0000\u{7f}\u{ffff}\"}".as_bytes();
     let sinks = [
         webhook(Some("/x/${clientid}"), Some("${payload}")),
@@ -55,14 +55,14 @@ fn large_messages_keep_the_values_of_their_placeholders() {
 }
 
 #[test]
-fn part_stays_if_its_new_template_lacks_a_value() {
+fn unrenderable_template_keeps_queued_body() {
     let output = queued("SELECT 1 AS old", &webhook(Some("/x"), Some("[${old}]")), b"").remove(0);
     let request = sent(&output.message, &webhook(Some("/y"), Some("[${new}]")));
     assert_eq!((request.path.unwrap(), request.body.unwrap()), ("/y".into(), b"[1]".into()));
 }
 
 #[test]
-fn output_of_an_earlier_release_gets_a_corrected_path() {
+fn legacy_output_gets_corrected_path() {
     let message = Message::new("$rule/out/t", b"\x26\0\x03\x01by\0\x064:pump\x26\0\x04path\0\x08/x/alias", b"made");
     for (path, wanted) in [("/x/${clientid}", "/x/alias"), ("/y/${clientid}", "/y/pump"), ("/y/${room}", "/x/alias")] {
         let request = sent(&message, &webhook(Some(path), Some("${payload}!")));
@@ -71,7 +71,7 @@ fn output_of_an_earlier_release_gets_a_corrected_path() {
 }
 
 #[test]
-fn saved_values_cost_neither_rows_nor_much_of_the_queue() {
+fn saved_values_stay_cheap_and_small() {
     let payload = json!({"n": 1, "rows": vec![json!({"v": 1, "text": "x".repeat(800)}); 1000]}).to_string();
     let outputs = |fields, body| queued(fields, &webhook(None, Some(body)), payload.as_bytes());
     assert_eq!(outputs("FOREACH payload.rows", "[${item.v}]").len(), 1000);

@@ -8,7 +8,7 @@ fn message(payload: &str) -> Message {
 }
 
 #[test]
-fn other_rows_and_actions_have_their_outputs() {
+fn failed_row_does_not_affect_others() {
     let sql = "FOREACH payload DO item.k AS k, pad('', item.n) AS p INCASE item.n > 0 FROM \"t\"";
     let actions = json!([republish(json!({"topic": "${k}"}))[0], "http:shop"]);
     let rows = r#"[{"n": "x"}, {"n": 0.5}, {"n": 99999999999}, {"n": 1}, {"n": 1, "k": "good"}]"#;
@@ -21,7 +21,7 @@ fn other_rows_and_actions_have_their_outputs() {
 }
 
 #[test]
-fn expensive_rules_leave_steps_for_the_others() {
+fn expensive_rules_do_not_starve_others() {
     for source in ["t", "a"] {
         let sql = format!("FOREACH [1..999] DO pad('', 99999) AS p FROM \"{source}\"");
         let mut rules: Vec<_> = (0..20).map(|at| definition(&format!("m{at}"), &sql, json!([]))).collect();
@@ -33,7 +33,7 @@ fn expensive_rules_leave_steps_for_the_others() {
 }
 
 #[test]
-fn reject_rule_refuses_what_it_cannot_decide() {
+fn failing_reject_rule_rejects_the_message() {
     for sql in [
         "SELECT * FROM \"t\" WHERE payload[1] > 5",
         "SELECT * FROM \"t\" WHERE length([1..200000]) = 0",
@@ -58,7 +58,7 @@ fn payload_of_the_largest_packet_is_validated() {
 }
 
 #[test]
-fn expensive_outputs_leave_steps_for_the_later_ones() {
+fn expensive_outputs_do_not_starve_later_ones() {
     let rules = vec![
         definition(
             "split",

@@ -1,7 +1,7 @@
 use super::*;
 
 #[test]
-fn conversions() {
+fn conversion_functions() {
     assert_values(
         r#"[is_null(payload.z), is_null_var(payload.z), is_null(payload.no), is_num(payload.d)] => [false, true, true, false]
         [int('12'), int(-3.7), int('1.9'), int(true)] => [12, -4, 1, 1]
@@ -52,13 +52,13 @@ fn patterns_and_dates_are_read_as_in_emqx() {
         rfc3339_to_unix_ts('2024-02-23T15:00:00Zx') => !no time
         rfc3339_to_unix_ts('2024-02-23T15:00:00') => !"#,
     );
-    assert!(mistake("SELECT sockname FROM \"$events/#\"", json!([])).contains("lacks the field `sockname`"));
-    assert!(mistake("SELECT sprintf('~2..0B', qos) AS q FROM \"t\"", json!([])).contains("lacks this format"));
-    assert!(mistake("SELECT qos() AS q FROM \"t\"", json!([])).contains("without parentheses"));
+    assert!(compile_error("SELECT sockname FROM \"$events/#\"", json!([])).contains("lacks the field `sockname`"));
+    assert!(compile_error("SELECT sprintf('~2..0B', qos) AS q FROM \"t\"", json!([])).contains("lacks this format"));
+    assert!(compile_error("SELECT qos() AS q FROM \"t\"", json!([])).contains("without parentheses"));
 }
 
 #[test]
-fn formats() {
+fn format_functions() {
     assert_values(
         r#"sprintf('~s: ~p, ~.2f~~~n', 'é', 7, 2.5) => "é: 7, 2.50~\n"
         sprintf('~s and ~s', 'one') => !each value needs
@@ -72,7 +72,7 @@ fn formats() {
 }
 
 #[test]
-fn texts() {
+fn text_functions() {
     assert_values(
         r#"[upper('aé'), reverse('aé'), strlen('aé'), substr('aébc', 1, 2), substr('ab', 5)] => ["AÉ", "éa", 2, "éb", ""]
         [trim(' a '), ltrim(' a '), rtrim('a..', '.'), trim('  ')] => ["a", "a ", "a", ""]
@@ -103,7 +103,7 @@ fn arrays_and_objects() {
 }
 
 #[test]
-fn encodings() {
+fn encoding_functions() {
     assert_values(
         r#"[json_encode(payload.o), json_decode('[1]')] => ["{\"k\":1}", [1]]
         json_decode('{') => !not JSON
@@ -117,7 +117,7 @@ fn encodings() {
 }
 
 #[test]
-fn dates() {
+fn date_functions() {
     assert_values(
         r#"[now_timestamp(), now_timestamp('millisecond')] => [1700000000, 1700000000123]
         [now_rfc3339(), now_rfc3339('millisecond')] => ["2023-11-14T22:13:20+00:00", "2023-11-14T22:13:20.123+00:00"]

@@ -1,7 +1,7 @@
 use super::*;
 
 #[test]
-fn paths_lead_into_the_payload() {
+fn paths_select_payload_values() {
     assert_values(
         r#"payload.o.k => 1
         payload.'a-b' => 7
@@ -21,7 +21,7 @@ fn paths_lead_into_the_payload() {
 }
 
 #[test]
-fn comparisons_keep_the_results_of_emqx() {
+fn comparisons_match_emqx() {
     assert_values(
         r#"payload.no != 1 => false
         NOT (payload.no = 1) => true
@@ -83,7 +83,7 @@ fn fields_build_a_row() {
 }
 
 #[test]
-fn where_comes_before_the_fields_that_it_does_not_need() {
+fn where_runs_before_unneeded_fields() {
     assert_eq!(rows("SELECT 1 / 0 AS bad, payload.n AS n", "WHERE n > 5", PAYLOAD), Ok(json!([])));
     assert_eq!(rows("SELECT payload.n", "WHERE payload.b", PAYLOAD), Ok(json!([{"payload": {"n": 5}}])));
     assert_eq!(rows("SELECT qos", "WHERE payload > 20", "21.5"), Ok(json!([{"qos": 0}])));
@@ -102,7 +102,7 @@ fn foreach_has_a_row_for_each_element() {
 }
 
 #[test]
-fn unreadable_payload_fails_only_a_rule_that_reads_it() {
+fn invalid_json_fails_only_when_read() {
     let deep = "[".repeat(10_000);
     let wide = format!("[{}1]", "[],".repeat(200_000));
     for (payload, why) in [("on", "not JSON"), (&deep, "nested more than 64"), (&wide, "too large")] {
@@ -129,7 +129,7 @@ fn work_is_bounded() {
 }
 
 #[test]
-fn mistake_has_position_reason_and_remedy() {
+fn sql_error_has_position_reason_and_remedy() {
     let (deep, chain) = ("(".repeat(40), (0..70).map(|at| format!(", a{at} AS a{}", at + 1)).collect::<String>());
     for (sql, wanted) in [
         ("", "line 1, column 1: expected SELECT or FOREACH, but found the end"),
@@ -161,7 +161,7 @@ fn mistake_has_position_reason_and_remedy() {
         (&format!("SELECT 1 AS a0{chain} FROM \"t\""), "nested too deeply"),
         (&" ".repeat(20_000), "at most 16384"),
     ] {
-        let found = mistake(sql, json!([]));
+        let found = compile_error(sql, json!([]));
         assert!(found.starts_with("sql: ") && found.contains(wanted), "{found}");
     }
 }

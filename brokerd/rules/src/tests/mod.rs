@@ -37,7 +37,7 @@ fn rule(sql: &str, actions: Value) -> Rule {
     Rule::compile(definition("r", sql, actions), &sinks()).unwrap_or_else(|mistake| panic!("{sql}: {mistake}"))
 }
 
-fn mistake(sql: &str, actions: Value) -> String {
+fn compile_error(sql: &str, actions: Value) -> String {
     Rule::compile(definition("r", sql, actions), &sinks()).expect_err(sql).to_string()
 }
 

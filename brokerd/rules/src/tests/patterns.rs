@@ -4,7 +4,7 @@ use crate::budget::Budget;
 use crate::pattern::Pattern;
 
 #[test]
-fn syntax_is_that_of_pcre() {
+fn pcre_syntax_is_supported() {
     assert_values(
         r#"[regex_match(unescape('7\n'), '^\d$'), regex_match(unescape('7\n\n'), '^\d$')] => [true, false]
         [regex_match(unescape('7\n'), '\d\Z'), regex_match(unescape('7\n'), '\d\z')] => [true, false]

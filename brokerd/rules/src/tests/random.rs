@@ -76,7 +76,7 @@ impl Random {
         }
     }
 
-    fn damaged(&mut self, text: &str) -> String {
+    fn corrupt(&mut self, text: &str) -> String {
         let mut pieces: Vec<String> = text.chars().map(String::from).collect();
         for _ in 0..self.below(3) {
             let at = self.below(pieces.len());
@@ -91,16 +91,16 @@ pub(super) fn cases() -> usize {
 }
 
 #[test]
-fn random_rules_end_with_a_result_or_an_error() {
+fn random_rules_never_panic() {
     let (mut random, mut results) = (Random::new(), 0);
     for case in 0..cases() {
         let expression = random.expression(1 + case % 3);
         let sql = match case % 4 {
-            0 => random.damaged(&format!("FOREACH payload.a AS e DO {expression} AS r.s, * INCASE e > 1 FROM \"#\"")),
+            0 => random.corrupt(&format!("FOREACH payload.a AS e DO {expression} AS r.s, * INCASE e > 1 FROM \"#\"")),
             _ => format!("SELECT {expression} AS r FROM \"#\""),
         };
         let Ok(rule) = Rule::compile(definition("r", &sql, json!(["console"])), &sinks()) else { continue };
-        let report = report(&rule, if case % 8 == 1 { random.damaged(PAYLOAD) } else { PAYLOAD.to_owned() });
+        let report = report(&rule, if case % 8 == 1 { random.corrupt(PAYLOAD) } else { PAYLOAD.to_owned() });
         assert_eq!(report.rows.len(), report.outputs.len(), "each row is JSON: {sql}");
         results += usize::from(!report.rows.is_empty());
     }
@@ -108,10 +108,10 @@ fn random_rules_end_with_a_result_or_an_error() {
 }
 
 #[test]
-fn random_json_templates_make_json_of_the_same_structure() {
+fn values_cannot_change_json_structure() {
     let (mut random, mut results) = (Random::new(), 0);
     for _ in 0..cases() / 4 {
-        let template = random.damaged(r#"{"a": "${r}", "b": ["x${r}\"", "${r}${r}"]}"#);
+        let template = random.corrupt(r#"{"a": "${r}", "b": ["x${r}\"", "${r}${r}"]}"#);
         let Ok(shape) = Shape::new(SinkKind::Http, ShapeText { body: Some(&template), ..ShapeText::default() }) else {
             continue;
         };

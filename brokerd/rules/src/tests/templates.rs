@@ -23,7 +23,7 @@ fn line(template: &str, value: Value) -> Result<String, String> {
 }
 
 #[test]
-fn text_stays_text_in_json() {
+fn text_is_escaped_in_json() {
     let template = r#"{"whole": "${v}", "part": "\"<${v}${v}>", "bare": ${v}, "${v}": 1}"#;
     let read: Value = serde_json::from_str(&body(template, HOSTILE.into()).unwrap()).unwrap();
     assert_eq!(read, json!({"whole": HOSTILE, "part": format!("\"<{HOSTILE}{HOSTILE}>"), "bare": HOSTILE, HOSTILE: 1}));
@@ -37,7 +37,7 @@ fn json_template_keeps_types() {
 }
 
 #[test]
-fn other_templates_need_their_values() {
+fn plain_template_fails_on_missing_value() {
     assert_eq!(body("${$}${.clientid} ${payload.v[2]}: ${v}", json!([1, "x"])).unwrap(), "$pump x: [1,\"x\"]");
     assert_eq!(body("${v}", HOSTILE.into()).unwrap(), HOSTILE);
     assert!(body("is ${no}", 1.into()).unwrap_err().contains("body: `${no}`: the value is missing"));
@@ -45,7 +45,7 @@ fn other_templates_need_their_values() {
 }
 
 #[test]
-fn text_stays_text_in_a_url() {
+fn text_is_escaped_in_urls() {
     let path = |value: &str| sent(ShapeText { path: Some("/d/${v}?q=${v}"), ..ShapeText::default() }, &value.into());
     assert_eq!(path("a/b?c=d&é #").unwrap().path.unwrap().split_once("?q=").unwrap().1, "a%2Fb%3Fc%3Dd%26%C3%A9%20%23");
     assert!(path("..").unwrap_err().contains("another path"));
@@ -55,7 +55,7 @@ fn text_stays_text_in_a_url() {
 }
 
 #[test]
-fn text_stays_text_in_line_protocol() {
+fn text_is_escaped_in_line_protocol() {
     let template = "${v},room=${v} raw=${v},note=\"${v}!\" ${timestamp}\n";
     let wanted = format!(r#"a\,b=c\ "d,room=a\,b\=c\ "d raw="a,b=c \"d",note="a,b=c \"d!" {NOW}"#);
     assert_eq!(line(template, "a,b=c \"d".into()).unwrap(), wanted);
@@ -77,7 +77,7 @@ fn text_stays_text_in_line_protocol() {
 }
 
 #[test]
-fn template_with_a_mistake_is_refused() {
+fn invalid_template_is_refused() {
     let body = |body| ShapeText { body: Some(body), ..ShapeText::default() };
     for (kind, text, wanted) in [
         (SinkKind::Http, body("a ${b"), "body: line 1, column 6: expected `}`"),
@@ -95,7 +95,7 @@ fn template_with_a_mistake_is_refused() {
 }
 
 #[test]
-fn bridge_shapes_a_message_without_a_rule() {
+fn bridge_templates_apply_without_a_rule() {
     let text = ShapeText { body: Some("${payload}"), key: Some("${clientid}"), ..ShapeText::default() };
     let message = Message::new("t", &[], &[0xff, 0]);
     let request = Shape::new(SinkKind::Kafka, text).unwrap().request(&publication(&message, "pump")).unwrap();

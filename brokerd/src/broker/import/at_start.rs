@@ -7,17 +7,17 @@ use std::sync::Arc;
 
 use anyhow::anyhow;
 use brokerd_admin::grpc::Imported;
-use brokerd_base::alarms::{Board, Description, Found};
+use brokerd_base::alarms::{AlarmCause, Board, Description};
 use brokerd_base::metrics::Metrics;
 use brokerd_config::Config;
 use store::archive::{ArchiveError, Skipped, check};
 use tokio::time::Instant;
 
-use super::{CHECKED, Importer, PAGE, PARTIAL, Written, blocking, not_empty};
-use crate::broker::{Foundation, Given, keep};
+use super::{CHECKED_FILE, Importer, PAGE_SIZE, PARTIAL_FILE, Written, blocking, not_empty};
+use crate::broker::{NodeParts, StartOptions, persistence};
 
 /// An archive that could not be finished at a start.
-const FAILED: &str = "import.failed";
+const FAILED_FILE: &str = "import.failed";
 
 /// Checks an archive, and copies it into the data directory of a node that is not running.
 pub(crate) async fn prepare_restore(config: &Config, archive: &Path) -> anyhow::Result<()> {
@@ -25,12 +25,12 @@ pub(crate) async fn prepare_restore(config: &Config, archive: &Path) -> anyhow::
     if !fs::metadata(archive).map_err(|error| wrong(&error))?.is_file() {
         return Err(wrong(&"it is not a regular file"));
     }
-    let mut base = Foundation::build(config, Given::default(), <_>::default())?;
+    let mut base = NodeParts::build(config, StartOptions::default(), <_>::default())?;
     base.open_store(config).await?;
-    keep::retained(&base).await?;
+    persistence::load_retained(&base).await?;
     let importer = Importer::new(config, &base, None);
     let delayed = match &base.store {
-        Some(store) => store.scan_delayed(None, PAGE).await?.items.len(),
+        Some(store) => store.scan_delayed(None, PAGE_SIZE).await?.items.len(),
         None => 0,
     };
     let stored = [importer.stored_before(u64::MAX).await?, base.retained.counts().messages as u64, delayed as u64];
@@ -38,7 +38,7 @@ pub(crate) async fn prepare_restore(config: &Config, archive: &Path) -> anyhow::
         return Err(wrong(&why));
     }
     importer.check(archive).await.map_err(|why| wrong(&why))?;
-    let partial = importer.directory.join(PARTIAL);
+    let partial = importer.directory.join(PARTIAL_FILE);
     let copy = || {
         let mut file = File::create(&partial)?;
         std::io::copy(&mut File::open(archive)?, &mut file)?;
@@ -62,10 +62,10 @@ pub(in crate::broker) struct Unfinished {
 
 impl Unfinished {
     /// Writes a waiting archive into the stores. Call this before the store is read.
-    pub(in crate::broker) async fn begin(config: &Config, base: &Foundation) -> anyhow::Result<Option<Self>> {
+    pub(in crate::broker) async fn begin(config: &Config, base: &NodeParts) -> anyhow::Result<Option<Self>> {
         let directory = base.data.path();
-        let _ = fs::remove_file(directory.join(PARTIAL)); // the upload was never completed
-        let path = directory.join(CHECKED);
+        let _ = fs::remove_file(directory.join(PARTIAL_FILE)); // the upload was never completed
+        let path = directory.join(CHECKED_FILE);
         if !path.exists() {
             return Ok(None);
         }
@@ -76,7 +76,7 @@ impl Unfinished {
                 Err(anyhow!("`{}`, an interrupted import: {error}", path.display()))
             }
             Err(error) => {
-                let aside = directory.join(FAILED);
+                let aside = directory.join(FAILED_FILE);
                 fs::rename(&path, &aside)?;
                 tracing::error!(%error, aside = %aside.display(), "cannot finish an interrupted import");
                 Ok(None)
@@ -84,11 +84,11 @@ impl Unfinished {
         }
     }
 
-    async fn write(importer: &Importer, base: &Foundation) -> Result<Self, ArchiveError> {
-        let path = importer.directory.join(CHECKED);
+    async fn write(importer: &Importer, base: &NodeParts) -> Result<Self, ArchiveError> {
+        let path = importer.directory.join(CHECKED_FILE);
         let checked = blocking(move || check(&path)).await?;
         let Written { applied, skipped, tables } = importer.write(checked, <_>::default()).await?;
-        tables.take_up().await?;
+        tables.commit().await?;
         // From a shared store, a start loads only the delayed messages with this node's name.
         let is_shared = importer.store.as_ref().is_some_and(|store| store.caps().is_shared);
         let delayed = if is_shared { applied.delayed } else { Vec::new() };
@@ -104,17 +104,21 @@ impl Unfinished {
         tracing::info!(imported = ?self.imported, "imported an archive");
         let lost =
             self.metrics.totals().into_iter().find(|(name, lost)| *name == "delivery.dropped.superseded" && *lost > 0);
-        self.alarms.report("restore", lost.map(|(_, lost)| incomplete(lost)).into_iter().collect(), Instant::now());
+        self.alarms.report(
+            "restore",
+            lost.map(|(_, lost)| incomplete_alarm(lost)).into_iter().collect(),
+            Instant::now(),
+        );
         Ok(())
     }
 }
 
-fn incomplete(lost: u64) -> Found {
+fn incomplete_alarm(lost: u64) -> AlarmCause {
     let what = Description::new(
         format!(
             "{lost} archived messages were not restored, because other nodes already had sessions for their clients or bridges"
         ),
         "Keep the archive, which still has them. Restore it into a node that starts before all others. A restart ends this alarm.",
     );
-    Found::warning("restore_incomplete", "", what, "brokerctl sessions list")
+    AlarmCause::warning("restore_incomplete", "", what, "brokerctl sessions list")
 }

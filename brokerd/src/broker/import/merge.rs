@@ -5,7 +5,7 @@ use brokerd_admin::grpc::Imported;
 use brokerd_engine::worker::Workers;
 use store::archive::{ArchiveError, Skipped, SkippedPart};
 
-use super::{blocking, commit, is_of_bridge};
+use super::{blocking, commit, is_bridge_session};
 
 pub(super) async fn merge(
     workers: &Workers,
@@ -22,7 +22,7 @@ pub(super) async fn merge(
         for part in page {
             match (part, &receiver) {
                 (SkippedPart::Session(record), _) => {
-                    let (client_id, is_client) = (record.client_id.clone(), !is_of_bridge(&record));
+                    let (client_id, is_client) = (record.client_id.clone(), !is_bridge_session(&record));
                     let is_merged = workers.merge_subscriptions(*record).await;
                     imported.contents.sessions += u64::from(is_merged && is_client);
                     imported.skipped += u64::from(!is_merged);

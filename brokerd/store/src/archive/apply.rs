@@ -19,10 +19,10 @@ use crate::record::{SessionRecord, Sid, Stamp};
 use crate::stats::Stats;
 
 /// The limits for one commit: changes, and approximate bytes.
-const OPS: usize = 1000;
-const BYTES: usize = 1 << 20;
+const MAX_OPS: usize = 1000;
+const MAX_BYTES: usize = 1 << 20;
 /// The stamp for retained messages from an archive. It is older than any stamp of this cluster.
-const LONG_AGO: Stamp = Stamp { hlc: 1, node: 0 };
+const IMPORT_STAMP: Stamp = Stamp { hlc: 1, node: 0 };
 
 /// The items that the store received. The caller must load them.
 #[derive(Debug, Default)]
@@ -35,19 +35,19 @@ pub struct Applied {
     pub delayed: Vec<Delayed>,
 }
 
-struct Open {
+struct OpenSession {
     sid: Sid,
     epoch: u64,
     record: Box<SessionRecord>,
 }
 
-struct Apply<'a> {
+struct Importer<'a> {
     store: &'a Store,
     node: &'a str,
     is_present: &'a (dyn Fn(&str) -> bool + Sync),
     applied: Applied,
     skipped: Skipped,
-    open: Option<Open>,
+    open: Option<OpenSession>,
     ops: Vec<Op>,
     bytes: usize,
 }
@@ -72,12 +72,12 @@ pub async fn apply_except(
     checked: &Checked,
     is_present: &(dyn Fn(&str) -> bool + Sync),
 ) -> Result<(Applied, Skipped), ArchiveError> {
-    let before = losses(&store.stats());
+    let before = lost_changes(&store.stats());
     let (applied, open, ops, bytes) = (Applied::default(), None, Vec::new(), 0);
-    let mut apply = Apply { store, node, is_present, applied, skipped: Skipped::open(path)?, open, ops, bytes };
-    let done = apply.all(path, checked).await;
+    let mut apply = Importer { store, node, is_present, applied, skipped: Skipped::open(path)?, open, ops, bytes };
+    let done = apply.import_all(path, checked).await;
     let done = done.and_then(|()| match store.state() {
-        _ if losses(&store.stats()) != before => Err(ArchiveError::Refused("a change was not stored")),
+        _ if lost_changes(&store.stats()) != before => Err(ArchiveError::Refused("a change was not stored")),
         State::Ok => Ok(()),
         State::Full => Err(ArchiveError::Refused("there is no space left")),
         State::Down(reason) => Err(StoreError::Down(reason).into()),
@@ -85,46 +85,46 @@ pub async fn apply_except(
     match done {
         Ok(()) => Ok((apply.applied, apply.skipped)),
         Err(error) => {
-            apply.remove_again().await;
+            apply.roll_back().await;
             Err(error)
         }
     }
 }
 
 /// Counts lost changes, because with `commit = none` nobody waits for results.
-const fn losses(stats: &Stats) -> (u64, u64) {
+const fn lost_changes(stats: &Stats) -> (u64, u64) {
     (stats.full, stats.failed)
 }
 
-impl Apply<'_> {
-    async fn all(&mut self, path: &Path, checked: &Checked) -> Result<(), ArchiveError> {
+impl Importer<'_> {
+    async fn import_all(&mut self, path: &Path, checked: &Checked) -> Result<(), ArchiveError> {
         let mut records = Records::new(BufReader::new(File::open(path)?));
         let (mut session, mut retained, mut delayed_before) = (0, 0, 0);
         while let Some(frame) = records.next()? {
             match frame {
                 Frame::Session { epoch, received, record } => {
-                    self.save_open();
-                    if !checked.lost_sessions.contains(&session) {
+                    self.finish_session();
+                    if !checked.stale_sessions.contains(&session) {
                         if !(self.is_present)(&record.client_id) {
-                            self.begin(epoch, record).await?;
+                            self.begin_session(epoch, record).await?;
                         }
                         if self.open.is_none() {
                             self.applied.skipped += 1;
-                            self.skipped.numbers.push(session);
+                            self.skipped.indexes.push(session);
                         }
-                        self.receive(received);
+                        self.push_received(received);
                     }
                     session += 1;
                 }
                 Frame::Entry { seq, stage, is_shared, entry } => self.enqueue(seq, stage, is_shared, entry),
                 Frame::Retained(one) => {
-                    if !checked.lost_retained.contains(&retained) {
+                    if !checked.stale_retained.contains(&retained) {
                         self.retain(one);
                     }
                     retained += 1;
                 }
                 Frame::Delayed(delayed) => {
-                    if !checked.lost_delayed.contains(&delayed_before) {
+                    if !checked.stale_delayed.contains(&delayed_before) {
                         self.applied.delayed.push((*delayed).clone());
                         self.push(Op::PutDelayed(delayed));
                     }
@@ -132,25 +132,25 @@ impl Apply<'_> {
                 }
                 Frame::Head(_) | Frame::End(_) | Frame::Identity { .. } => {}
             }
-            if self.ops.len() >= OPS || self.bytes >= BYTES {
+            if self.ops.len() >= MAX_OPS || self.bytes >= MAX_BYTES {
                 self.commit().await?;
             }
         }
-        self.save_open();
+        self.finish_session();
         self.commit().await?;
         self.applied.contents.retained = self.applied.retained.len() as u64;
         self.applied.contents.delayed = self.applied.delayed.len() as u64;
         Ok(self.store.flush().await?)
     }
 
-    async fn begin(&mut self, epoch: u64, record: Box<SessionRecord>) -> Result<(), StoreError> {
+    async fn begin_session(&mut self, epoch: u64, record: Box<SessionRecord>) -> Result<(), StoreError> {
         let claim =
             Claim { client_id: record.client_id.clone(), epoch, node: self.node.into(), is_clean: true, held: None };
         match self.store.claim(claim).await {
             Ok(claimed) => {
                 self.applied.sids.push(claimed.sid);
                 self.applied.contents.sessions += 1;
-                self.open = Some(Open { sid: claimed.sid, epoch, record });
+                self.open = Some(OpenSession { sid: claimed.sid, epoch, record });
                 Ok(())
             }
             Err(StoreError::Fenced { .. }) => Ok(()),
@@ -158,24 +158,24 @@ impl Apply<'_> {
         }
     }
 
-    fn receive(&mut self, received: Vec<mqtt::PacketId>) {
-        let Some(Open { sid, epoch, .. }) = self.open else { return };
+    fn push_received(&mut self, received: Vec<mqtt::PacketId>) {
+        let Some(OpenSession { sid, epoch, .. }) = self.open else { return };
         for packet_id in received {
             self.push(Op::Received { sid, epoch, packet_id });
         }
     }
 
     fn enqueue(&mut self, seq: u64, stage: Stage, is_shared: bool, entry: Option<Entry>) {
-        let Some(Open { sid, epoch, .. }) = self.open else { return };
+        let Some(OpenSession { sid, epoch, .. }) = self.open else { return };
         if let Some(mut entry) = entry {
-            if let Some((message, size)) = shared(&entry).filter(|_| is_shared) {
+            if let Some((message, size)) = inline_message(&entry).filter(|_| is_shared) {
                 entry.body = Body::Shared(message.id, size);
                 self.push(Op::PutMessage(message.id, message));
             }
             self.push(Op::Enqueue { sid, epoch, seq, entry });
         }
         match stage {
-            Stage::Waits => {}
+            Stage::Queued => {}
             Stage::Sent(packet_id) => self.push(Op::Sent { sid, epoch, seq, packet_id }),
             Stage::Released(packet_id) => self.push(Op::Released { sid, epoch, seq, packet_id }),
         }
@@ -184,13 +184,13 @@ impl Apply<'_> {
 
     fn retain(&mut self, retained: Retained) {
         let Retained { topic, message, expires_at, .. } = retained.clone();
-        self.push(Op::PutRetained { topic, stamp: LONG_AGO, message, expires_at });
+        self.push(Op::PutRetained { topic, stamp: IMPORT_STAMP, message, expires_at });
         self.applied.retained.push(retained);
     }
 
     /// Writes the record of a session, which completes it.
-    fn save_open(&mut self) {
-        if let Some(Open { sid, epoch, record }) = self.open.take() {
+    fn finish_session(&mut self) {
+        if let Some(OpenSession { sid, epoch, record }) = self.open.take() {
             self.push(Op::SaveSession { sid, epoch, record });
         }
     }
@@ -218,16 +218,16 @@ impl Apply<'_> {
         Ok(())
     }
 
-    async fn remove_again(&mut self) {
+    async fn roll_back(&mut self) {
         let sessions = std::mem::take(&mut self.applied.sids);
         let drop_session = |sid| Op::DropSession { sid, epoch: u64::MAX };
         let retained = std::mem::take(&mut self.applied.retained);
-        let drop_retained = |one: Retained| Op::DropRetained { topic: one.topic, stamp: LONG_AGO };
+        let drop_retained = |one: Retained| Op::DropRetained { topic: one.topic, stamp: IMPORT_STAMP };
         let delayed = std::mem::take(&mut self.applied.delayed);
         let ops = sessions.into_iter().map(drop_session);
         let ops = ops.chain(retained.into_iter().map(drop_retained));
         let ops: Vec<Op> = ops.chain(delayed.into_iter().map(|one| Op::DropDelayed(one.id))).collect();
-        for ops in ops.chunks(OPS) {
+        for ops in ops.chunks(MAX_OPS) {
             if let Err(error) = commit(self.store, ops.to_vec()).await {
                 tracing::error!(%error, "cannot remove a failed import from the store");
                 return;
@@ -236,7 +236,7 @@ impl Apply<'_> {
     }
 }
 
-fn shared(entry: &Entry) -> Option<(SharedMessage, u32)> {
+fn inline_message(entry: &Entry) -> Option<(SharedMessage, u32)> {
     let Body::Inline(message) = &entry.body else { return None };
     let size = u32::try_from(message.heap_size()).unwrap_or(u32::MAX);
     Some((message.clone(), size))

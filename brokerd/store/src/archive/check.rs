@@ -19,10 +19,10 @@ pub struct Checked {
     /// The contents, without the duplicates that are left out.
     pub contents: Contents,
     /// The indexes of sessions and retained messages that a newer record of the same name supersedes.
-    pub(super) lost_sessions: HashSet<u64, RandomState>,
-    pub(super) lost_retained: HashSet<u64, RandomState>,
+    pub(super) stale_sessions: HashSet<u64, RandomState>,
+    pub(super) stale_retained: HashSet<u64, RandomState>,
     /// The indexes of duplicate delayed messages. Nodes with a shared store export the same messages.
-    pub(super) lost_delayed: HashSet<u64, RandomState>,
+    pub(super) stale_delayed: HashSet<u64, RandomState>,
     latest_stamp: u64,
 }
 
@@ -34,9 +34,9 @@ impl Checked {
     }
 }
 
-struct Best<K, R>(HashMap<K, (R, u64), RandomState>);
+struct NewestByName<K, R>(HashMap<K, (R, u64), RandomState>);
 
-impl<K: Hash + Eq, R: Ord> Best<K, R> {
+impl<K: Hash + Eq, R: Ord> NewestByName<K, R> {
     /// If the name was seen before, returns the index of the superseded record. On a tie, the later record wins.
     fn add(&mut self, name: K, rank: R, number: u64) -> Option<u64> {
         match self.0.get_mut(&name) {
@@ -57,9 +57,9 @@ impl<K: Hash + Eq, R: Ord> Best<K, R> {
 pub fn check(path: &Path) -> Result<Checked, ArchiveError> {
     let mut records = Records::new(BufReader::new(File::open(path)?));
     let mut checked = Checked::default();
-    let mut clients: Best<Box<str>, u64> = Best(HashMap::default());
-    let mut topics: Best<Box<str>, Stamp> = Best(HashMap::default());
-    let mut delayed: Best<MessageId, ()> = Best(HashMap::default());
+    let mut clients: NewestByName<Box<str>, u64> = NewestByName(HashMap::default());
+    let mut topics: NewestByName<Box<str>, Stamp> = NewestByName(HashMap::default());
+    let mut delayed: NewestByName<MessageId, ()> = NewestByName(HashMap::default());
     let mut found = Contents::default();
     let mut taken: HashSet<u16, RandomState> = HashSet::default();
     while let Some(frame) = records.next()? {
@@ -72,13 +72,13 @@ pub fn check(path: &Path) -> Result<Checked, ArchiveError> {
         let of = match frame {
             Frame::Session { epoch, record, .. } => {
                 let number = found.sessions;
-                checked.lost_sessions.extend(clients.add(record.client_id, epoch, number));
+                checked.stale_sessions.extend(clients.add(record.client_id, epoch, number));
                 taken.clear();
                 Contents { sessions: 1, ..Contents::default() }
             }
             Frame::Entry { stage, .. } => {
                 let id = match stage {
-                    Stage::Waits => None,
+                    Stage::Queued => None,
                     Stage::Sent(id) | Stage::Released(id) => Some(id.get()),
                 };
                 if id.is_some_and(|id| !taken.insert(id)) {
@@ -88,11 +88,11 @@ pub fn check(path: &Path) -> Result<Checked, ArchiveError> {
             }
             Frame::Retained(retained) => {
                 let number = found.retained;
-                checked.lost_retained.extend(topics.add(retained.topic, retained.stamp, number));
+                checked.stale_retained.extend(topics.add(retained.topic, retained.stamp, number));
                 Contents { retained: 1, ..Contents::default() }
             }
             Frame::Delayed(one) => {
-                checked.lost_delayed.extend(delayed.add(one.id, (), found.delayed));
+                checked.stale_delayed.extend(delayed.add(one.id, (), found.delayed));
                 Contents { delayed: 1, ..Contents::default() }
             }
             Frame::Identity { .. } => Contents { identities: 1, ..Contents::default() },
@@ -101,9 +101,9 @@ pub fn check(path: &Path) -> Result<Checked, ArchiveError> {
         found = found.plus(of);
     }
     checked.contents = Contents {
-        sessions: found.sessions - checked.lost_sessions.len() as u64,
-        retained: found.retained - checked.lost_retained.len() as u64,
-        delayed: found.delayed - checked.lost_delayed.len() as u64,
+        sessions: found.sessions - checked.stale_sessions.len() as u64,
+        retained: found.retained - checked.stale_retained.len() as u64,
+        delayed: found.delayed - checked.stale_delayed.len() as u64,
         ..found
     };
     Ok(checked)

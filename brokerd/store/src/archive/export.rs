@@ -14,20 +14,20 @@ use super::{ArchiveError, Contents, Head};
 use crate::backend::SessionHead;
 use crate::error::StoreError;
 use crate::format::{Reader, decode_id, encode_id, put_bytes, put_varint};
-use crate::front::{Seen, Store};
+use crate::front::{ArrivalPos, Store};
 use crate::record::Sid;
 
 /// The target size of a chunk. The last record may exceed it.
-const PIECE: usize = 256 << 10;
+const CHUNK_SIZE: usize = 256 << 10;
 /// Store reads per chunk. The caller waits for all of them, and each can be slow on a busy machine.
-const READS: usize = 32;
+const MAX_READS: usize = 32;
 /// Page sizes for sessions, and for retained or delayed messages, which may be large.
-const SESSIONS: usize = 64;
-const MESSAGES: usize = 8;
-const PAGE: usize = 128;
+const SESSION_PAGE: usize = 64;
+const MESSAGE_PAGE: usize = 8;
+const QUEUE_PAGE: usize = 128;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Piece {
+pub struct ExportChunk {
     pub bytes: Vec<u8>,
     /// The cursor of the next chunk; `None` after the last chunk.
     pub next: Option<Vec<u8>>,
@@ -43,13 +43,13 @@ pub struct Piece {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Next {
     /// The first session after this one.
-    Behind(Option<Sid>),
+    After(Option<Sid>),
     /// The arrival with this number, and the number at which to stop.
     Arrival(u64, u64),
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-enum Place {
+enum Position {
     Delayed(Option<MessageId>),
     Session(Next),
     /// The deliveries of a session after a sequence number.
@@ -69,14 +69,14 @@ struct Export<'a> {
     /// The session whose queue is being written, if it was read for this chunk.
     session: Option<SessionHead>,
     /// Sessions that were already read for this chunk, in writing order.
-    ahead: VecDeque<SessionHead>,
+    prefetched: VecDeque<SessionHead>,
     reads: usize,
     is_unsettled: bool,
 }
 
 /// The requested part of an archive.
 #[derive(Clone, Debug)]
-pub struct Wanted {
+pub struct PartRequest {
     /// The format: 1 or [`VERSION`](super::VERSION).
     pub version: u8,
     pub head: Head,
@@ -89,121 +89,121 @@ pub struct Wanted {
 ///
 /// # Errors
 /// The store failed, or the cursor is invalid.
-pub async fn export(store: &Store, wanted: &Wanted, cursor: &[u8]) -> Result<Piece, ArchiveError> {
+pub async fn export(store: &Store, wanted: &PartRequest, cursor: &[u8]) -> Result<ExportChunk, ArchiveError> {
     let (out, contents) = (Vec::new(), Contents::default());
     let (ahead, reads) = (VecDeque::new(), 0);
-    let mut export = Export { store, out, contents, session: None, ahead, reads, is_unsettled: false };
-    let (mut place, mut mark) = (Place::Delayed(None), Vec::new());
+    let mut export = Export { store, out, contents, session: None, prefetched: ahead, reads, is_unsettled: false };
+    let (mut place, mut mark) = (Position::Delayed(None), Vec::new());
     if cursor.is_empty() {
-        let seen = store.seen();
-        mark = encode_mark(seen);
+        let seen = store.arrival_pos();
+        mark = encode_watermark(seen);
         store.flush().await?; // so that it contains all acknowledged changes
         if !wanted.since.is_empty() {
-            match decode_mark(&wanted.since).filter(|since| store.came_since(*since, 0).is_some()) {
-                Some(since) if since == seen => return Ok(Piece { mark, ..Piece::default() }),
-                Some(since) => place = Place::Session(Next::Arrival(since.count, seen.count)),
+            match decode_watermark(&wanted.since).filter(|since| store.arrivals_since(*since, 0).is_some()) {
+                Some(since) if since == seen => return Ok(ExportChunk { mark, ..ExportChunk::default() }),
+                Some(since) => place = Position::Session(Next::Arrival(since.count, seen.count)),
                 None => export.is_unsettled = true,
             }
         }
-        begin(wanted, &mut export.out);
+        write_header(wanted, &mut export.out);
     } else {
         (place, export.contents) = decode_cursor(cursor).ok_or(ArchiveError::Cursor)?;
     }
-    while export.out.len() < PIECE && export.reads < READS && place != Place::End {
+    while export.out.len() < CHUNK_SIZE && export.reads < MAX_READS && place != Position::End {
         place = match place {
-            Place::Delayed(after) => export.delayed(after).await?,
-            Place::Session(next) => export.session(next).await?,
-            Place::Queue { sid, after, then } => export.queue(sid, after, then).await?,
-            Place::Retained(after) => export.retained(after).await?,
-            Place::End => Place::End,
+            Position::Delayed(after) => export.write_delayed(after).await?,
+            Position::Session(next) => export.write_session(next).await?,
+            Position::Queue { sid, after, then } => export.write_queue(sid, after, then).await?,
+            Position::Retained(after) => export.write_retained(after).await?,
+            Position::End => Position::End,
         };
     }
-    let next = if place == Place::End {
+    let next = if place == Position::End {
         Frame::End(export.contents).encode(&mut export.out);
         None
     } else {
         Some(encode_cursor(&place, export.contents))
     };
-    Ok(Piece { bytes: export.out, next, mark, is_unsettled: export.is_unsettled })
+    Ok(ExportChunk { bytes: export.out, next, mark, is_unsettled: export.is_unsettled })
 }
 
-pub(super) fn begin(wanted: &Wanted, out: &mut Vec<u8>) {
+pub(super) fn write_header(wanted: &PartRequest, out: &mut Vec<u8>) {
     out.extend_from_slice(MAGIC);
     out.push(wanted.version);
     Frame::Head(wanted.head.clone()).encode(out);
 }
 
 impl Export<'_> {
-    async fn session(&mut self, next: Next) -> Result<Place, StoreError> {
+    async fn write_session(&mut self, next: Next) -> Result<Position, StoreError> {
         let (head, then) = match next {
-            Next::Behind(after) => {
-                if self.ahead.is_empty() {
+            Next::After(after) => {
+                if self.prefetched.is_empty() {
                     self.reads += 1;
-                    let page = self.store.scan_sessions(after, SESSIONS, true).await?;
-                    self.ahead.extend(page.items);
-                    if self.ahead.is_empty() {
-                        let behind = |next| Place::Session(Next::Behind(Some(next)));
-                        return Ok(page.next.map_or(Place::Retained(None), behind));
+                    let page = self.store.scan_sessions(after, SESSION_PAGE, true).await?;
+                    self.prefetched.extend(page.items);
+                    if self.prefetched.is_empty() {
+                        let behind = |next| Position::Session(Next::After(Some(next)));
+                        return Ok(page.next.map_or(Position::Retained(None), behind));
                     }
                 }
-                let Some(head) = self.ahead.pop_front() else { return Ok(Place::Session(next)) };
-                let then = Next::Behind(Some(head.sid));
+                let Some(head) = self.prefetched.pop_front() else { return Ok(Position::Session(next)) };
+                let then = Next::After(Some(head.sid));
                 // The source node has the session until it has arrived here.
-                if self.store.is_coming(head.sid) {
-                    return Ok(Place::Session(then));
+                if self.store.is_incoming(head.sid) {
+                    return Ok(Position::Session(then));
                 }
                 (head, then)
             }
-            Next::Arrival(at, end) if at >= end => return Ok(Place::End),
+            Next::Arrival(at, end) if at >= end => return Ok(Position::End),
             Next::Arrival(at, end) => {
-                let here = Seen { count: at, ..self.store.seen() };
-                let Some((sids, _)) = self.store.came_since(here, 1) else {
+                let here = ArrivalPos { count: at, ..self.store.arrival_pos() };
+                let Some((sids, _)) = self.store.arrivals_since(here, 1) else {
                     self.is_unsettled = true; // too many arrived, and the first are forgotten
-                    return Ok(Place::Session(Next::Behind(None)));
+                    return Ok(Position::Session(Next::After(None)));
                 };
                 let then = Next::Arrival(at + 1, end);
                 let head = match sids.first() {
-                    Some(sid) => self.read(*sid).await?.filter(|head| head.record.is_some()),
+                    Some(sid) => self.read_session(*sid).await?.filter(|head| head.record.is_some()),
                     None => None,
                 };
                 let Some(head) = head else {
                     self.is_unsettled = true;
-                    return Ok(Place::Session(then));
+                    return Ok(Position::Session(then));
                 };
                 (head, then)
             }
         };
-        Ok(self.begin(head, then))
+        Ok(self.begin_session(head, then))
     }
 
-    fn begin(&mut self, mut head: SessionHead, then: Next) -> Place {
-        let Some(record) = head.record.take() else { return Place::Session(then) }; // the session was never confirmed to a client
+    fn begin_session(&mut self, mut head: SessionHead, then: Next) -> Position {
+        let Some(record) = head.record.take() else { return Position::Session(then) }; // the session was never confirmed to a client
         let (epoch, received) = (head.epoch, std::mem::take(&mut head.received));
         Frame::Session { epoch, received, record: Box::new(record) }.encode(&mut self.out);
         self.contents.sessions += 1;
         if head.queue.is_empty() {
-            return Place::Session(then);
+            return Position::Session(then);
         }
         let sid = head.sid;
         self.session = Some(head);
-        Place::Queue { sid, after: 0, then }
+        Position::Queue { sid, after: 0, then }
     }
 
-    async fn read(&mut self, sid: Sid) -> Result<Option<SessionHead>, StoreError> {
+    async fn read_session(&mut self, sid: Sid) -> Result<Option<SessionHead>, StoreError> {
         self.reads += 1;
         let before = sid.0.checked_sub(1).map(Sid);
         let page = self.store.scan_sessions(before, 1, true).await?;
         Ok(page.items.into_iter().next().filter(|head| head.sid == sid))
     }
 
-    async fn queue(&mut self, sid: Sid, after: u64, then: Next) -> Result<Place, StoreError> {
+    async fn write_queue(&mut self, sid: Sid, after: u64, then: Next) -> Result<Position, StoreError> {
         let head = match self.session.take().filter(|head| head.sid == sid) {
             Some(read) => Some(read),
-            None => self.read(sid).await?,
+            None => self.read_session(sid).await?,
         };
-        let Some(head) = head else { return Ok(Place::Session(then)) }; // the session ended or moved meanwhile
+        let Some(head) = head else { return Ok(Position::Session(then)) }; // the session ended or moved meanwhile
         self.reads += 1;
-        let stored = self.store.fetch(sid, after, PAGE, PIECE).await?;
+        let stored = self.store.fetch(sid, after, QUEUE_PAGE, CHUNK_SIZE).await?;
         let last = stored.last().map_or(u64::MAX, |last| last.seq);
         let mut stored = stored.into_iter().peekable();
         for waiting in head.queue.iter().filter(|waiting| waiting.seq > after && waiting.seq <= last) {
@@ -211,7 +211,7 @@ impl Export<'_> {
             let body = stored.next_if(|stored| stored.seq == waiting.seq);
             let (stage, body) = match (waiting.packet_id, body) {
                 (Some(id), _) if waiting.is_released => (Stage::Released(id), None),
-                (id, Some(stored)) => (id.map_or(Stage::Waits, Stage::Sent), Some(stored)),
+                (id, Some(stored)) => (id.map_or(Stage::Queued, Stage::Sent), Some(stored)),
                 (_, None) => continue, // acknowledged meanwhile
             };
             let (entry, is_shared) = match body.map(|stored| with_message(stored.entry, &stored.message)) {
@@ -223,74 +223,74 @@ impl Export<'_> {
         }
         let is_last = head.queue.last().is_none_or(|waiting| waiting.seq <= last);
         if is_last {
-            return Ok(Place::Session(then));
+            return Ok(Position::Session(then));
         }
         self.session = Some(head);
-        Ok(Place::Queue { sid, after: last, then })
+        Ok(Position::Queue { sid, after: last, then })
     }
 
-    async fn retained(&mut self, after: Option<Box<str>>) -> Result<Place, StoreError> {
+    async fn write_retained(&mut self, after: Option<Box<str>>) -> Result<Position, StoreError> {
         self.reads += 1;
-        let page = self.store.scan_retained(after, MESSAGES).await?;
+        let page = self.store.scan_retained(after, MESSAGE_PAGE).await?;
         for retained in page.items.into_iter().filter(|retained| retained.message.is_some()) {
             Frame::Retained(retained).encode(&mut self.out);
             self.contents.retained += 1;
         }
-        Ok(page.next.map_or(Place::End, |next| Place::Retained(Some(next))))
+        Ok(page.next.map_or(Position::End, |next| Position::Retained(Some(next))))
     }
 
-    async fn delayed(&mut self, after: Option<MessageId>) -> Result<Place, StoreError> {
+    async fn write_delayed(&mut self, after: Option<MessageId>) -> Result<Position, StoreError> {
         self.reads += 1;
-        let page = self.store.scan_delayed(after, MESSAGES).await?;
+        let page = self.store.scan_delayed(after, MESSAGE_PAGE).await?;
         for delayed in page.items {
             Frame::Delayed(Box::new(delayed)).encode(&mut self.out);
             self.contents.delayed += 1;
         }
-        Ok(page.next.map_or(Place::Session(Next::Behind(None)), |next| Place::Delayed(Some(next))))
+        Ok(page.next.map_or(Position::Session(Next::After(None)), |next| Position::Delayed(Some(next))))
     }
 }
 
-fn encode_mark(Seen { process, count }: Seen) -> Vec<u8> {
+fn encode_watermark(ArrivalPos { process, count }: ArrivalPos) -> Vec<u8> {
     [process.to_be_bytes(), count.to_be_bytes()].concat()
 }
 
-fn decode_mark(mark: &[u8]) -> Option<Seen> {
+fn decode_watermark(mark: &[u8]) -> Option<ArrivalPos> {
     let (process, count) = mark.split_first_chunk()?;
-    Some(Seen { process: u64::from_be_bytes(*process), count: u64::from_be_bytes(count.try_into().ok()?) })
+    Some(ArrivalPos { process: u64::from_be_bytes(*process), count: u64::from_be_bytes(count.try_into().ok()?) })
 }
 
-fn encode_cursor(place: &Place, contents: Contents) -> Vec<u8> {
+fn encode_cursor(place: &Position, contents: Contents) -> Vec<u8> {
     let mut out = Vec::new();
     let Contents { sessions, messages, retained, delayed, .. } = contents;
     [sessions, messages, retained, delayed].into_iter().for_each(|count| put_varint(&mut out, count));
     match place {
-        Place::Delayed(after) => {
+        Position::Delayed(after) => {
             out.push(0);
             after.iter().for_each(|after| out.extend_from_slice(&encode_id(*after)));
         }
-        Place::Session(next) => {
+        Position::Session(next) => {
             out.push(1);
             put_next(&mut out, *next);
         }
-        Place::Queue { sid, after, then } => {
+        Position::Queue { sid, after, then } => {
             out.push(2);
             put_varint(&mut out, sid.0);
             put_varint(&mut out, *after);
             put_next(&mut out, *then);
         }
-        Place::Retained(after) => {
+        Position::Retained(after) => {
             out.push(3);
             put_bytes(&mut out, after.as_deref().unwrap_or_default().as_bytes());
         }
-        Place::End => out.push(4),
+        Position::End => out.push(4),
     }
     out
 }
 
 fn put_next(out: &mut Vec<u8>, next: Next) {
     match next {
-        Next::Behind(None) => out.push(0),
-        Next::Behind(Some(sid)) => {
+        Next::After(None) => out.push(0),
+        Next::After(Some(sid)) => {
             out.push(1);
             put_varint(out, sid.0);
         }
@@ -304,27 +304,27 @@ fn put_next(out: &mut Vec<u8>, next: Next) {
 
 fn decode_next(reader: &mut Reader<'_>) -> Option<Next> {
     Some(match reader.u8().ok()? {
-        0 => Next::Behind(None),
-        1 => Next::Behind(Some(Sid(reader.varint().ok()?))),
+        0 => Next::After(None),
+        1 => Next::After(Some(Sid(reader.varint().ok()?))),
         2 => Next::Arrival(reader.varint().ok()?, reader.varint().ok()?),
         _ => return None,
     })
 }
 
-fn decode_cursor(cursor: &[u8]) -> Option<(Place, Contents)> {
+fn decode_cursor(cursor: &[u8]) -> Option<(Position, Contents)> {
     let mut reader = Reader::new(cursor);
     let mut number = || reader.varint().ok();
     let (sessions, messages, retained, delayed) = (number()?, number()?, number()?, number()?);
     let contents = Contents { sessions, messages, retained, delayed, ..Contents::default() };
     let place = match reader.u8().ok()? {
-        0 => Place::Delayed(decode_id(&mut reader).ok()),
-        1 => Place::Session(decode_next(&mut reader)?),
+        0 => Position::Delayed(decode_id(&mut reader).ok()),
+        1 => Position::Session(decode_next(&mut reader)?),
         2 => {
             let (sid, after) = (Sid(reader.varint().ok()?), reader.varint().ok()?);
-            Place::Queue { sid, after, then: decode_next(&mut reader)? }
+            Position::Queue { sid, after, then: decode_next(&mut reader)? }
         }
-        3 => Place::Retained(Some(reader.str().ok()?).filter(|topic| !topic.is_empty()).map(Into::into)),
-        4 => Place::End,
+        3 => Position::Retained(Some(reader.str().ok()?).filter(|topic| !topic.is_empty()).map(Into::into)),
+        4 => Position::End,
         _ => return None,
     };
     Some((place, contents))

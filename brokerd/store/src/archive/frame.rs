@@ -16,8 +16,8 @@ use crate::op::{Body, Entry};
 use crate::record::SessionRecord;
 
 pub(super) const MAGIC: &[u8; 7] = b"BRKDARC";
-pub(super) const PREFIX: usize = 5;
-pub(super) const CHECKSUM: usize = 8;
+pub(super) const PREFIX_LEN: usize = 5;
+pub(super) const CHECKSUM_LEN: usize = 8;
 
 const HEAD: u8 = 1;
 const SESSION: u8 = 2;
@@ -34,7 +34,7 @@ const SHARED: u8 = 1 << 7;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Stage {
-    Waits,
+    Queued,
     Sent(PacketId),
     Released(PacketId),
 }
@@ -70,8 +70,8 @@ impl Frame {
         out.push(self.kind());
         out.extend_from_slice(&[0; 4]);
         self.encode_content(out);
-        let length = u32::try_from(out.len() - from - PREFIX).unwrap_or(u32::MAX);
-        out[from + 1..from + PREFIX].copy_from_slice(&length.to_be_bytes());
+        let length = u32::try_from(out.len() - from - PREFIX_LEN).unwrap_or(u32::MAX);
+        out[from + 1..from + PREFIX_LEN].copy_from_slice(&length.to_be_bytes());
         let checksum = xxh3_64(&out[from..]);
         out.extend_from_slice(&checksum.to_be_bytes());
     }
@@ -104,7 +104,7 @@ impl Frame {
             Self::Entry { seq, stage, is_shared, entry } => {
                 put_varint(out, *seq);
                 let (stage, packet_id) = match stage {
-                    Stage::Waits => (0, None),
+                    Stage::Queued => (0, None),
                     Stage::Sent(id) => (SENT, Some(id)),
                     Stage::Released(id) => (RELEASED, Some(id)),
                 };
@@ -143,17 +143,17 @@ impl Frame {
                 let node = reader.str()?.into();
                 reader.end().map(|()| Self::Head(Head { part, parts, node }))
             }
-            SESSION => session(reader),
-            ENTRY => entry(reader),
+            SESSION => decode_session_frame(reader),
+            ENTRY => decode_entry_frame(reader),
             RETAINED => {
                 let topic = reader.bytes()?;
                 let retained = decode_retained(topic, reader.rest())?;
-                valid(topic::valid_name(&retained.topic)).map(|()| Self::Retained(retained))
+                ensure(topic::valid_name(&retained.topic)).map(|()| Self::Retained(retained))
             }
             DELAYED => {
                 let id = reader.take(18)?;
                 let delayed = decode_delayed(id, reader.rest())?;
-                valid(topic::valid_name(delayed.message.topic())).map(|()| Self::Delayed(Box::new(delayed)))
+                ensure(topic::valid_name(delayed.message.topic())).map(|()| Self::Delayed(Box::new(delayed)))
             }
             END => {
                 let (sessions, messages) = (reader.varint()?, reader.varint()?);
@@ -169,12 +169,12 @@ impl Frame {
         }
     }
 
-    pub(super) fn is_whole(covered: &[u8], checksum: [u8; CHECKSUM]) -> bool {
+    pub(super) fn checksum_matches(covered: &[u8], checksum: [u8; CHECKSUM_LEN]) -> bool {
         xxh3_64(covered).to_be_bytes() == checksum
     }
 }
 
-fn session(mut reader: Reader<'_>) -> Result<Frame, DecodeError> {
+fn decode_session_frame(mut reader: Reader<'_>) -> Result<Frame, DecodeError> {
     let epoch = reader.varint()?;
     let mut received = Vec::new();
     for _ in 0..reader.varint()? {
@@ -182,15 +182,15 @@ fn session(mut reader: Reader<'_>) -> Result<Frame, DecodeError> {
     }
     let record = Box::new(decode_session(reader.rest())?);
     let has_valid_filters = record.subscriptions.iter().all(|granted| topic::valid_filter(&granted.filter));
-    valid(has_valid_filters && !record.client_id.is_empty())?;
+    ensure(has_valid_filters && !record.client_id.is_empty())?;
     Ok(Frame::Session { epoch, received, record })
 }
 
-fn entry(mut reader: Reader<'_>) -> Result<Frame, DecodeError> {
+fn decode_entry_frame(mut reader: Reader<'_>) -> Result<Frame, DecodeError> {
     let seq = reader.varint()?;
     let flags = reader.u8()?;
     let stage = match flags & !SHARED {
-        0 => Stage::Waits,
+        0 => Stage::Queued,
         SENT => Stage::Sent(packet_id(&mut reader)?),
         RELEASED => Stage::Released(packet_id(&mut reader)?),
         _ => return Err(DecodeError::Malformed),
@@ -204,7 +204,7 @@ fn entry(mut reader: Reader<'_>) -> Result<Frame, DecodeError> {
     };
     if let Some(entry) = &entry {
         let Body::Inline(message) = &entry.body else { return Err(DecodeError::Malformed) };
-        valid(topic::valid_name(message.topic()))?;
+        ensure(topic::valid_name(message.topic()))?;
     }
     Ok(Frame::Entry { seq, stage, is_shared: flags & SHARED != 0, entry })
 }
@@ -220,6 +220,6 @@ fn packet_id(reader: &mut Reader<'_>) -> Result<PacketId, DecodeError> {
     PacketId::new(id).ok_or(DecodeError::Malformed)
 }
 
-const fn valid(is_valid: bool) -> Result<(), DecodeError> {
+const fn ensure(is_valid: bool) -> Result<(), DecodeError> {
     if is_valid { Ok(()) } else { Err(DecodeError::Malformed) }
 }

@@ -4,7 +4,7 @@ use std::fs::File;
 use std::io::BufReader;
 use std::path::Path;
 
-use super::export::{Wanted, begin};
+use super::export::{PartRequest, write_header};
 use super::frame::Frame;
 use super::read::Records;
 use super::{ArchiveError, Contents};
@@ -14,10 +14,10 @@ pub type Identity = (Box<str>, Vec<u8>);
 /// Returns one chunk of a part that contains only user rows. `count` is the number of rows in earlier chunks; `None`
 /// starts the part. `is_last` ends the part.
 #[must_use]
-pub fn export_identities(wanted: &Wanted, count: Option<u64>, rows: Vec<Identity>, is_last: bool) -> Vec<u8> {
+pub fn export_identities(wanted: &PartRequest, count: Option<u64>, rows: Vec<Identity>, is_last: bool) -> Vec<u8> {
     let mut out = Vec::new();
     if count.is_none() {
-        begin(wanted, &mut out);
+        write_header(wanted, &mut out);
     }
     let identities = count.unwrap_or_default() + rows.len() as u64;
     for (key, row) in rows {

@@ -16,7 +16,7 @@ mod tests;
 
 pub use apply::{Applied, apply, apply_except};
 pub use check::{Checked, check};
-pub use export::{Piece, Wanted, export};
+pub use export::{ExportChunk, PartRequest, export};
 pub use identities::{Identity, export_identities, identities};
 pub use skipped::{Skipped, SkippedPart};
 

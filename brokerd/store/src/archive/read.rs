@@ -3,23 +3,23 @@
 
 use std::io::{BufRead, Read};
 
-use super::frame::{CHECKSUM, Frame, MAGIC, PREFIX};
+use super::frame::{CHECKSUM_LEN, Frame, MAGIC, PREFIX_LEN};
 use super::{ArchiveError, Contents, Head, VERSION};
 
 /// No record reaches this size.
-const MAX_VALUE: u64 = 1 << 30;
+const MAX_RECORD_SIZE: u64 = 1 << 30;
 
 pub(super) struct Records<R> {
     source: R,
-    at: u64,
+    offset: u64,
     /// The head of the current part; `None` between two parts.
     head: Option<Head>,
-    ended: u16,
+    parts_read: u16,
     /// The number of parts; 0 while it is unknown.
     parts: u16,
     /// Whether a part of version 2 was read. The number of parts in a later part of version 1, from an older node, is
     /// then ignored.
-    is_counted_last: bool,
+    has_v2_part: bool,
     seen: Contents,
     last_seq: Option<u64>,
     buffer: Vec<u8>,
@@ -30,11 +30,11 @@ impl<R: BufRead> Records<R> {
         let (seen, last_seq) = (Contents::default(), None);
         Self {
             source,
-            at: 0,
+            offset: 0,
             head: None,
-            ended: 0,
+            parts_read: 0,
             parts: 0,
-            is_counted_last: false,
+            has_v2_part: false,
             seen,
             last_seq,
             buffer: Vec::new(),
@@ -44,17 +44,17 @@ impl<R: BufRead> Records<R> {
     pub(super) fn next(&mut self) -> Result<Option<Frame>, ArchiveError> {
         loop {
             if self.head.is_none() {
-                if self.parts > 0 && self.ended == self.parts {
-                    return self.end();
+                if self.parts > 0 && self.parts_read == self.parts {
+                    return self.expect_eof();
                 }
-                self.begin()?;
+                self.read_header()?;
             }
-            let at = self.at;
-            match self.frame()? {
+            let at = self.offset;
+            match self.read_frame()? {
                 Frame::Head(_) => return Err(ArchiveError::Damaged { at, what: "it begins twice" }),
                 Frame::End(contents) if contents == self.seen => {
                     (self.head, self.seen, self.last_seq) = (None, Contents::default(), None);
-                    self.ended += 1;
+                    self.parts_read += 1;
                 }
                 Frame::End(_) => return Err(ArchiveError::Damaged { at, what: "records are missing before its end" }),
                 frame => {
@@ -66,34 +66,34 @@ impl<R: BufRead> Records<R> {
     }
 
     pub(super) const fn damaged(&self, what: &'static str) -> ArchiveError {
-        ArchiveError::Damaged { at: self.at, what }
+        ArchiveError::Damaged { at: self.offset, what }
     }
 
-    fn end(&mut self) -> Result<Option<Frame>, ArchiveError> {
+    fn expect_eof(&mut self) -> Result<Option<Frame>, ArchiveError> {
         match self.source.fill_buf()? {
             [] => Ok(None),
-            _ => Err(ArchiveError::Damaged { at: self.at, what: "there is data after its end" }),
+            _ => Err(ArchiveError::Damaged { at: self.offset, what: "there is data after its end" }),
         }
     }
 
-    fn begin(&mut self) -> Result<(), ArchiveError> {
-        let at = self.at;
-        self.bytes(MAGIC.len() as u64 + 1)?;
+    fn read_header(&mut self) -> Result<(), ArchiveError> {
+        let at = self.offset;
+        self.read_up_to(MAGIC.len() as u64 + 1)?;
         let (magic, version) = self.buffer.split_at_checked(MAGIC.len()).unwrap_or_default();
         let version = match version {
             [version @ 1..=VERSION] if magic == MAGIC => *version,
             [version] if magic == MAGIC => return Err(ArchiveError::Version(*version)),
             [] if at > 0 || !self.buffer.is_empty() && MAGIC.starts_with(&self.buffer) => {
-                return Err(ArchiveError::Truncated(self.at));
+                return Err(ArchiveError::Truncated(self.offset));
             }
             _ => return Err(ArchiveError::Foreign),
         };
-        let Frame::Head(head) = self.frame()? else {
+        let Frame::Head(head) = self.read_frame()? else {
             return Err(ArchiveError::Damaged { at, what: "its beginning is missing" });
         };
-        self.is_counted_last |= version > 1;
-        let is_next = head.part == self.ended.saturating_add(1);
-        let is_counted = match (version, self.is_counted_last) {
+        self.has_v2_part |= version > 1;
+        let is_next = head.part == self.parts_read.saturating_add(1);
+        let is_counted = match (version, self.has_v2_part) {
             (1, true) => true,
             (1, false) => head.parts >= head.part && (self.parts == 0 || head.parts == self.parts),
             _ => head.parts == 0 || head.parts == head.part,
@@ -101,23 +101,23 @@ impl<R: BufRead> Records<R> {
         if !is_next || !is_counted {
             return Err(ArchiveError::Damaged { at, what: "its parts are out of order" });
         }
-        self.parts = if version == 1 && self.is_counted_last { 0 } else { head.parts };
+        self.parts = if version == 1 && self.has_v2_part { 0 } else { head.parts };
         self.head = Some(head);
         Ok(())
     }
 
-    fn frame(&mut self) -> Result<Frame, ArchiveError> {
-        let at = self.at;
-        let prefix: [u8; PREFIX] = self.whole(PREFIX as u64)?.try_into().unwrap_or_default();
+    fn read_frame(&mut self) -> Result<Frame, ArchiveError> {
+        let at = self.offset;
+        let prefix: [u8; PREFIX_LEN] = self.read_exact(PREFIX_LEN as u64)?.try_into().unwrap_or_default();
         let [kind, length @ ..] = prefix;
         let length = u64::from(u32::from_be_bytes(length));
-        if length > MAX_VALUE {
+        if length > MAX_RECORD_SIZE {
             return Err(ArchiveError::Damaged { at, what: "a record is too long" });
         }
-        let rest = self.whole(length + CHECKSUM as u64)?;
-        let (content, checksum) = rest.split_at(rest.len() - CHECKSUM);
+        let rest = self.read_exact(length + CHECKSUM_LEN as u64)?;
+        let (content, checksum) = rest.split_at(rest.len() - CHECKSUM_LEN);
         let covered = [&prefix, content].concat();
-        if !Frame::is_whole(&covered, checksum.try_into().unwrap_or_default()) {
+        if !Frame::checksum_matches(&covered, checksum.try_into().unwrap_or_default()) {
             return Err(ArchiveError::Damaged { at, what: "a checksum is wrong" });
         }
         Frame::decode(kind, content).map_err(|error| ArchiveError::Record(at, error))
@@ -142,16 +142,16 @@ impl<R: BufRead> Records<R> {
         Ok(())
     }
 
-    fn whole(&mut self, length: u64) -> Result<&[u8], ArchiveError> {
-        self.bytes(length)?;
-        if (self.buffer.len() as u64) < length { Err(ArchiveError::Truncated(self.at)) } else { Ok(&self.buffer) }
+    fn read_exact(&mut self, length: u64) -> Result<&[u8], ArchiveError> {
+        self.read_up_to(length)?;
+        if (self.buffer.len() as u64) < length { Err(ArchiveError::Truncated(self.offset)) } else { Ok(&self.buffer) }
     }
 
     /// Reads up to `most` bytes. Allocates memory only for bytes that exist, whatever length the archive claims.
-    fn bytes(&mut self, most: u64) -> Result<&[u8], ArchiveError> {
+    fn read_up_to(&mut self, most: u64) -> Result<&[u8], ArchiveError> {
         self.buffer.clear();
         (&mut self.source).take(most).read_to_end(&mut self.buffer)?;
-        self.at += self.buffer.len() as u64;
+        self.offset += self.buffer.len() as u64;
         Ok(&self.buffer)
     }
 }

@@ -12,8 +12,8 @@ use crate::op::Body;
 use crate::record::SessionRecord;
 
 /// The limits for one page: records, and approximate bytes.
-const RECORDS: usize = 1000;
-const BYTES: usize = 1 << 20;
+const MAX_RECORDS: usize = 1000;
+const MAX_BYTES: usize = 1 << 20;
 
 #[derive(Debug)]
 #[non_exhaustive]
@@ -26,7 +26,7 @@ pub enum SkippedPart {
 pub struct Skipped {
     records: Records<BufReader<File>>,
     /// The indexes of the skipped sessions in the archive, ascending.
-    pub(super) numbers: Vec<u64>,
+    pub(super) indexes: Vec<u64>,
     sessions_read: u64,
     is_in_skipped: bool,
 }
@@ -34,7 +34,7 @@ pub struct Skipped {
 impl Skipped {
     pub(super) fn open(path: &Path) -> Result<Self, ArchiveError> {
         let records = Records::new(BufReader::new(File::open(path)?));
-        Ok(Self { records, numbers: Vec::new(), sessions_read: 0, is_in_skipped: false })
+        Ok(Self { records, indexes: Vec::new(), sessions_read: 0, is_in_skipped: false })
     }
 
     /// The page is empty at the end. Blocks.
@@ -43,13 +43,13 @@ impl Skipped {
     /// The file cannot be read.
     pub fn next_page(&mut self) -> Result<Vec<SkippedPart>, ArchiveError> {
         let (mut page, mut count, mut bytes) = (Vec::new(), 0, 0);
-        while count < RECORDS
-            && bytes < BYTES
-            && (self.is_in_skipped || self.numbers.last() >= Some(&self.sessions_read))
+        while count < MAX_RECORDS
+            && bytes < MAX_BYTES
+            && (self.is_in_skipped || self.indexes.last() >= Some(&self.sessions_read))
         {
             match self.records.next()? {
                 Some(Frame::Session { record, .. }) => {
-                    self.is_in_skipped = self.numbers.binary_search(&self.sessions_read).is_ok();
+                    self.is_in_skipped = self.indexes.binary_search(&self.sessions_read).is_ok();
                     self.sessions_read += 1;
                     count += usize::from(self.is_in_skipped);
                     page.extend(self.is_in_skipped.then_some(SkippedPart::Session(record)));
@@ -63,7 +63,7 @@ impl Skipped {
                     }
                 }
                 Some(_) => {}
-                None => (self.numbers, self.is_in_skipped) = (Vec::new(), false),
+                None => (self.indexes, self.is_in_skipped) = (Vec::new(), false),
             }
         }
         Ok(page)

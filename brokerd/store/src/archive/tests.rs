@@ -48,29 +48,29 @@ fn record(client: &str) -> Box<SessionRecord> {
     })
 }
 
-async fn put(store: &Store, ops: Vec<Op>) {
+async fn commit_ops(store: &Store, ops: Vec<Op>) {
     let (answer, answered) = tokio::sync::oneshot::channel();
     store.submit(Batch { ops, done: Box::new(move |result| drop(answer.send(result))) }).unwrap();
     let outcome = answered.await.unwrap().unwrap();
     assert!(outcome.fenced.is_empty() && !outcome.is_full);
 }
 
-async fn session(store: &Store, client: &str, epoch: u64, is_saved: bool) -> Sid {
+async fn add_session(store: &Store, client: &str, epoch: u64, is_saved: bool) -> Sid {
     let claim = Claim { client_id: client.into(), epoch, node: "n1".into(), is_clean: false, held: None };
     let sid = store.claim(claim).await.unwrap().sid;
     if is_saved {
-        put(store, vec![Op::SaveSession { sid, epoch, record: record(client) }]).await;
+        commit_ops(store, vec![Op::SaveSession { sid, epoch, record: record(client) }]).await;
     }
     sid
 }
 
 /// Two sessions share one message. There is also a message in each stage, a large one, and retained and delayed ones.
-async fn filled() -> Store {
+async fn filled_store() -> Store {
     let store = store();
     let id = |number| PacketId::new(number).unwrap();
     let both = message("a/both", 1, 100);
     for client in ["one", "two"] {
-        let sid = session(&store, client, 5, true).await;
+        let sid = add_session(&store, client, 5, true).await;
         let named = Body::Shared(both.id, u32::try_from(both.heap_size()).unwrap());
         let mut ops = vec![Op::PutMessage(both.id, both.clone())];
         ops.extend(
@@ -82,9 +82,9 @@ async fn filled() -> Store {
         ops.push(Op::Sent { sid, epoch: 5, seq: 1, packet_id: id(1) });
         ops.push(Op::Released { sid, epoch: 5, seq: 2, packet_id: id(2) });
         ops.push(Op::Received { sid, epoch: 5, packet_id: id(77) });
-        put(&store, ops).await;
+        commit_ops(&store, ops).await;
     }
-    session(&store, "never saved", 5, false).await;
+    add_session(&store, "never saved", 5, false).await;
     let delayed = |number| Delayed {
         id: MessageId { origin: 1, worker: 0, sequence: number },
         due: 1 << 50,
@@ -94,10 +94,10 @@ async fn filled() -> Store {
         principal: None,
         ip: None,
     };
-    put(&store, vec![Op::PutDelayed(Box::new(delayed(4))), Op::PutDelayed(Box::new(delayed(5)))]).await;
+    commit_ops(&store, vec![Op::PutDelayed(Box::new(delayed(4))), Op::PutDelayed(Box::new(delayed(5)))]).await;
     for topic in ["r/1", "r/2"] {
         let message = Some(message(topic, 6, 10));
-        put(
+        commit_ops(
             &store,
             vec![Op::PutRetained {
                 topic: topic.into(),
@@ -108,7 +108,7 @@ async fn filled() -> Store {
         )
         .await;
     }
-    put(
+    commit_ops(
         &store,
         vec![Op::PutRetained {
             topic: "deleted".into(),
@@ -121,12 +121,12 @@ async fn filled() -> Store {
     store
 }
 
-fn wanted(version: u8, part: u16, parts: u16) -> Wanted {
-    Wanted { version, head: Head { part, parts, node: "n1".into() }, since: Vec::new() }
+fn part_request(version: u8, part: u16, parts: u16) -> PartRequest {
+    PartRequest { version, head: Head { part, parts, node: "n1".into() }, since: Vec::new() }
 }
 
 /// Returns the part, its watermark, and whether all nodes must be asked again.
-async fn read(store: &Store, wanted: &Wanted) -> (Vec<u8>, Vec<u8>, bool) {
+async fn export_part(store: &Store, wanted: &PartRequest) -> (Vec<u8>, Vec<u8>, bool) {
     let (mut bytes, mut mark, mut is_unsettled, mut cursor) = (Vec::new(), Vec::new(), false, Some(Vec::new()));
     while let Some(at) = cursor {
         let piece = export(store, wanted, &at).await.unwrap();
@@ -139,7 +139,7 @@ async fn read(store: &Store, wanted: &Wanted) -> (Vec<u8>, Vec<u8>, bool) {
 }
 
 async fn archive(store: &Store, part: u16, parts: u16) -> Vec<u8> {
-    read(store, &wanted(1, part, parts)).await.0
+    export_part(store, &part_request(1, part, parts)).await.0
 }
 
 struct File(tempfile::TempDir);
@@ -155,10 +155,10 @@ impl File {
     }
 }
 
-type Kept =
+type Snapshot =
     (Vec<(Box<str>, u64, SessionRecord, Vec<crate::Waiting>, Vec<PacketId>, Vec<Stored>)>, Vec<Retained>, Vec<Delayed>);
 
-async fn everything(store: &Store) -> Kept {
+async fn snapshot(store: &Store) -> Snapshot {
     store.flush().await.unwrap();
     let mut sessions = Vec::new();
     for head in store.scan_sessions(None, 100, true).await.unwrap().items {
@@ -174,7 +174,7 @@ async fn everything(store: &Store) -> Kept {
 
 #[tokio::test]
 async fn import_equals_export_even_twice() {
-    let old = filled().await;
+    let old = filled_store().await;
     let file = File::with(&archive(&old, 1, 1).await);
     let checked = check(&file.path()).unwrap();
     let contents = Contents { sessions: 2, messages: 6, retained: 2, delayed: 2, identities: 0 };
@@ -183,18 +183,18 @@ async fn import_equals_export_even_twice() {
     for _ in 0..2 {
         let applied = apply(&new, "n2", &file.path(), &checked).await.unwrap();
         assert_eq!((applied.contents, applied.skipped, applied.sids.len()), (contents, 0, 2));
-        assert_eq!(everything(&new).await, everything(&old).await);
+        assert_eq!(snapshot(&new).await, snapshot(&old).await);
     }
     let shared = |store: &Store| store.stats().backend.shared_messages;
     assert_eq!(shared(&new), shared(&old), "one message for two sessions is stored once");
 }
 
 #[tokio::test]
-async fn an_archive_that_is_cut_or_changed_anywhere_is_refused() {
+async fn truncated_or_corrupt_archive_is_refused() {
     let small = store();
-    let sid = session(&small, "one", 5, true).await;
+    let sid = add_session(&small, "one", 5, true).await;
     let body = Body::Inline(message("a", 1, 5));
-    put(&small, vec![Op::Enqueue { sid, epoch: 5, seq: 1, entry: entry(body) }]).await;
+    commit_ops(&small, vec![Op::Enqueue { sid, epoch: 5, seq: 1, entry: entry(body) }]).await;
     let whole = archive(&small, 1, 1).await;
     assert!(check(&File::with(&whole).path()).is_ok());
     for at in 0..whole.len() {
@@ -214,17 +214,17 @@ async fn an_archive_that_is_cut_or_changed_anywhere_is_refused() {
 #[tokio::test]
 async fn higher_epoch_wins_between_archives() {
     let (one, two) = (store(), store());
-    session(&one, "both", 5, true).await;
-    let sid = session(&two, "both", 6, true).await;
+    add_session(&one, "both", 5, true).await;
+    let sid = add_session(&two, "both", 6, true).await;
     let body = Body::Inline(message("a", 1, 5));
-    put(&two, vec![Op::Enqueue { sid, epoch: 6, seq: 1, entry: entry(body) }]).await;
+    commit_ops(&two, vec![Op::Enqueue { sid, epoch: 6, seq: 1, entry: entry(body) }]).await;
     let parts = [archive(&one, 1, 2).await, archive(&two, 2, 2).await];
     let file = File::with(&parts.concat());
     let checked = check(&file.path()).unwrap();
     assert_eq!(checked.contents.sessions, 1);
     let new = store();
     apply(&new, "n3", &file.path(), &checked).await.unwrap();
-    assert_eq!(everything(&new).await, everything(&two).await);
+    assert_eq!(snapshot(&new).await, snapshot(&two).await);
     assert!(matches!(check(&File::with(&parts[0]).path()), Err(ArchiveError::Truncated(_))));
     assert!(matches!(check(&File::with(&parts[1]).path()), Err(ArchiveError::Damaged { .. })));
 }
@@ -232,31 +232,31 @@ async fn higher_epoch_wins_between_archives() {
 #[tokio::test]
 async fn a_session_that_is_newer_than_the_archive_stays() {
     let old = store();
-    session(&old, "pump", 5, true).await;
+    add_session(&old, "pump", 5, true).await;
     let file = File::with(&archive(&old, 1, 1).await);
     let new = store();
-    session(&new, "pump", 8, true).await;
+    add_session(&new, "pump", 8, true).await;
     let applied = apply(&new, "n2", &file.path(), &check(&file.path()).unwrap()).await.unwrap();
     assert_eq!((applied.skipped, applied.sids.len()), (1, 0));
-    assert_eq!(everything(&new).await.0[0].1, 8);
+    assert_eq!(snapshot(&new).await.0[0].1, 8);
 }
 
 #[tokio::test]
-async fn what_fails_on_its_way_in_leaves_nothing_behind() {
-    let old = filled().await;
+async fn failed_import_is_rolled_back() {
+    let old = filled_store().await;
     let bytes = archive(&old, 1, 1).await;
     let file = File::with(&bytes);
     let checked = check(&file.path()).unwrap();
     std::fs::write(file.path(), &bytes[..bytes.len() - 3]).unwrap(); // changed after the check
     let new = store();
     assert!(apply(&new, "n2", &file.path(), &checked).await.is_err());
-    assert_eq!(everything(&new).await, everything(&store()).await);
+    assert_eq!(snapshot(&new).await, snapshot(&store()).await);
 }
 
 #[tokio::test]
-async fn a_cursor_of_junk_is_refused() {
+async fn invalid_cursor_is_refused() {
     let store = store();
-    let wanted = wanted(2, 1, 0);
+    let wanted = part_request(2, 1, 0);
     for junk in [&b"\xff"[..], b"\0\0\0\0\x09", b"\0\0\0\0", b"\0\0\0\0\x01\x09"] {
         assert!(matches!(export(&store, &wanted, junk).await, Err(ArchiveError::Cursor)), "{junk:?}");
     }
@@ -265,24 +265,24 @@ async fn a_cursor_of_junk_is_refused() {
 #[tokio::test]
 async fn session_moving_during_export_is_found() {
     let (one, two) = (store(), store());
-    session(&two, "moves", 5, true).await;
-    let (first, mark, _) = read(&one, &wanted(2, 1, 0)).await;
+    add_session(&two, "moves", 5, true).await;
+    let (first, mark, _) = export_part(&one, &part_request(2, 1, 0)).await;
 
     // While the session moves, its old node has it.
-    let sid = session(&one, "moves", 6, true).await;
+    let sid = add_session(&one, "moves", 6, true).await;
     let incoming = one.coming(sid);
-    assert_eq!(read(&one, &wanted(2, 2, 0)).await.0.len(), first.len());
+    assert_eq!(export_part(&one, &part_request(2, 2, 0)).await.0.len(), first.len());
     drop(incoming);
-    let (second, ..) = read(&store(), &wanted(2, 2, 0)).await; // the store of `two`, still without the session
+    let (second, ..) = export_part(&store(), &part_request(2, 2, 0)).await; // the store of `two`, still without the session
 
-    let again = |part, mark: &[u8]| Wanted { since: mark.to_vec(), ..wanted(2, part, 0) };
-    let (third, next, is_unsettled) = read(&one, &again(3, &mark)).await;
+    let again = |part, mark: &[u8]| PartRequest { since: mark.to_vec(), ..part_request(2, part, 0) };
+    let (third, next, is_unsettled) = export_part(&one, &again(3, &mark)).await;
     assert!(!is_unsettled && !third.is_empty());
-    let (nothing, same, is_unsettled) = read(&one, &again(4, &next)).await;
+    let (nothing, same, is_unsettled) = export_part(&one, &again(4, &next)).await;
     assert!(!is_unsettled && nothing.is_empty() && next == same);
 
     let row = ("iann".into(), b"row".to_vec());
-    let last = export_identities(&wanted(2, 4, 4), None, vec![row], true);
+    let last = export_identities(&part_request(2, 4, 4), None, vec![row], true);
     let file = File::with(&[first.clone(), second, third, last].concat());
     let checked = check(&file.path()).unwrap();
     assert_eq!((checked.contents.sessions, checked.contents.identities), (1, 1));
@@ -290,7 +290,7 @@ async fn session_moving_during_export_is_found() {
     assert!(matches!(check(&File::with(&first).path()), Err(ArchiveError::Truncated(_))), "the last part is missing");
 
     // A session that has left again, and a store that was reopened.
-    put(&one, vec![Op::DropSession { sid, epoch: 6 }]).await;
-    assert!(read(&one, &again(3, &mark)).await.2);
-    assert!(read(&two, &again(3, &mark)).await.2);
+    commit_ops(&one, vec![Op::DropSession { sid, epoch: 6 }]).await;
+    assert!(export_part(&one, &again(3, &mark)).await.2);
+    assert!(export_part(&two, &again(3, &mark)).await.2);
 }

@@ -3,7 +3,7 @@
 
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::missing_panics_doc)]
 
-mod others;
+mod messages;
 mod owners;
 pub mod pairs;
 mod queues;
@@ -44,23 +44,23 @@ checks! {
     queues::entries_come_back_in_order_whatever_their_size,
     queues::pages_are_bounded_and_lose_nothing,
     queues::the_same_batch_again_changes_nothing,
-    queues::shared_body_goes_with_its_last_entry,
-    queues::a_shared_message_survives_a_reopen_and_then_goes,
+    queues::shared_body_is_freed_with_last_entry,
+    queues::shared_body_is_freed_after_a_reopen,
     queues::entries_leave_one_by_one_or_in_a_range,
     queues::changes_of_one_commit_see_each_other,
     queues::ten_thousand_changes_are_one_batch,
     sessions::a_session_comes_back_as_it_was_saved,
-    sessions::what_is_in_flight_comes_back_in_its_state,
+    sessions::in_flight_state_is_restored,
     sessions::received_packet_ids_come_back_until_they_are_released,
     sessions::a_dropped_session_leaves_nothing,
     sessions::sessions_are_listed_page_by_page_with_their_queues,
-    sessions::a_session_ends_when_its_time_comes_and_not_before,
+    sessions::a_session_expires_exactly_on_time,
     sessions::a_message_expires_but_not_in_flight,
     owners::the_higher_epoch_wins_a_claim,
     owners::the_same_claim_again_is_granted,
     owners::a_stale_owner_changes_nothing,
     owners::only_one_of_many_claims_at_an_epoch_wins,
-    owners::claims_that_go_together_are_answered_each_by_itself,
+    owners::batched_claims_get_individual_results,
     owners::many_claims_begin_empty_sessions,
     owners::a_clean_start_gets_an_empty_session,
     owners::fence_refuses_the_previous_process,
@@ -68,11 +68,11 @@ checks! {
     owners::only_its_owner_changes_a_session,
     owners::refused_entry_cancels_the_receipt,
     owners::unsaved_claim_is_dropped_at_its_epoch,
-    others::the_later_retained_message_stands,
-    others::retained_messages_are_listed_page_by_page,
-    others::wildcard_like_names_are_found,
-    others::delayed_messages_come_back_until_they_are_dropped,
-    others::large_values_come_back_whole,
+    messages::the_later_retained_message_wins,
+    messages::retained_messages_are_listed_page_by_page,
+    messages::wildcard_like_names_are_found,
+    messages::delayed_messages_come_back_until_they_are_dropped,
+    messages::large_values_come_back_whole,
 }
 
 /// Runs all checks in parallel, because they mostly wait for a disk or a server.
@@ -106,10 +106,10 @@ async fn apply(store: &Arc<dyn Backend>, ops: &[Op]) -> Outcome {
 }
 
 async fn claim(store: &Arc<dyn Backend>, client_id: &str, epoch: u64) -> Sid {
-    store.claim(&claim_of(client_id, epoch)).await.unwrap().sid
+    store.claim(&new_claim(client_id, epoch)).await.unwrap().sid
 }
 
-fn claim_of(client_id: &str, epoch: u64) -> Claim {
+fn new_claim(client_id: &str, epoch: u64) -> Claim {
     Claim { client_id: client_id.into(), epoch, node: "a".into(), is_clean: false, held: None }
 }
 
@@ -122,7 +122,7 @@ async fn seqs(store: &Arc<dyn Backend>, sid: Sid) -> Vec<u64> {
 }
 
 /// Runs all background work.
-async fn settle(store: &Arc<dyn Backend>) {
+async fn run_maintenance(store: &Arc<dyn Backend>) {
     while store.maintain().await.unwrap() {}
 }
 

@@ -3,18 +3,18 @@ use crate::error::StoreError;
 
 pub(super) async fn the_higher_epoch_wins_a_claim(place: Box<dyn Place>) {
     let store = place.open().await;
-    let first = store.claim(&claim_of("one", 100)).await.unwrap();
+    let first = store.claim(&new_claim("one", 100)).await.unwrap();
     assert_eq!(first.record, None);
-    let low = store.claim(&Claim { node: "b".into(), ..claim_of("one", 99) }).await;
+    let low = store.claim(&Claim { node: "b".into(), ..new_claim("one", 99) }).await;
     assert_eq!(low, Err(StoreError::Fenced { stored: 100 }));
-    let same = store.claim(&Claim { node: "b".into(), ..claim_of("one", 100) }).await;
+    let same = store.claim(&Claim { node: "b".into(), ..new_claim("one", 100) }).await;
     assert_eq!(same, Err(StoreError::Fenced { stored: 100 }), "an epoch is one node's");
-    let high = store.claim(&Claim { node: "b".into(), ..claim_of("one", 101) }).await.unwrap();
+    let high = store.claim(&Claim { node: "b".into(), ..new_claim("one", 101) }).await.unwrap();
     assert_eq!(high.sid, first.sid, "it is the same session");
-    let clean = Claim { is_clean: true, ..claim_of("one", 100) };
+    let clean = Claim { is_clean: true, ..new_claim("one", 100) };
     assert_eq!(store.claim(&clean).await, Err(StoreError::Fenced { stored: 101 }), "also where it would be dropped");
     let Some(store) = reopen(&*place, store).await else { return };
-    assert_eq!(store.claim(&claim_of("one", 100)).await, Err(StoreError::Fenced { stored: 101 }));
+    assert_eq!(store.claim(&new_claim("one", 100)).await, Err(StoreError::Fenced { stored: 101 }));
     assert_eq!(claim(&store, "one", 102).await, first.sid);
     assert_ne!(claim(&store, "two", 1).await, first.sid, "numbers are not given again");
 }
@@ -23,7 +23,7 @@ pub(super) async fn many_claims_begin_empty_sessions(place: Box<dyn Place>) {
     let store = place.open().await;
     let old = claim(&store, "two", 1).await;
     apply(&store, &[inline(old, 1)]).await;
-    let clean = |client_id, epoch| Claim { is_clean: true, ..claim_of(client_id, epoch) };
+    let clean = |client_id, epoch| Claim { is_clean: true, ..new_claim(client_id, epoch) };
     let names = ["one", "two", "three"];
     let sids = store.claim_many(&names.map(|name| clean(name, 2))).await.unwrap();
     assert_eq!(store.claim_many(&[clean("four", 1), clean("one", 1)]).await, Err(StoreError::Fenced { stored: 2 }));
@@ -36,9 +36,9 @@ pub(super) async fn many_claims_begin_empty_sessions(place: Box<dyn Place>) {
 
 pub(super) async fn the_same_claim_again_is_granted(place: Box<dyn Place>) {
     let store = place.open().await;
-    let first = store.claim(&claim_of("one", 1)).await.unwrap();
+    let first = store.claim(&new_claim("one", 1)).await.unwrap();
     apply(&store, &[inline(first.sid, 1)]).await;
-    let again = store.claim(&claim_of("one", 1)).await.unwrap();
+    let again = store.claim(&new_claim("one", 1)).await.unwrap();
     assert_eq!((again.sid, again.queue.len()), (first.sid, 1), "an answer that was lost is given again");
 }
 
@@ -61,7 +61,7 @@ pub(super) async fn a_stale_owner_changes_nothing(place: Box<dyn Place>) {
     assert_eq!(apply(&store, &stale).await.fenced, [sid]);
     assert_eq!(seqs(&store, mine).await, [1], "what is of others in the batch is done");
     assert_eq!(seqs(&store, sid).await, [1]);
-    let claimed = store.claim(&claim_of("one", 3)).await.unwrap();
+    let claimed = store.claim(&new_claim("one", 3)).await.unwrap();
     assert_eq!(claimed.record, Some(record("one")));
     assert_eq!((claimed.queue.iter().filter(|one| one.packet_id.is_some()).count(), claimed.received.len()), (0, 0));
     let gone = apply(&store, &[inline(Sid(u64::MAX), 1)]).await;
@@ -73,7 +73,7 @@ pub(super) async fn only_one_of_many_claims_at_an_epoch_wins(place: Box<dyn Plac
     for epoch in 1..=20 {
         let race = |node: &str| {
             let (store, node) = (store.clone(), node.into());
-            async move { store.claim(&Claim { node, ..claim_of("one", epoch) }).await.is_ok() }
+            async move { store.claim(&Claim { node, ..new_claim("one", epoch) }).await.is_ok() }
         };
         let (a, b, c) = tokio::join!(race("a"), race("b"), race("c"));
         let winners = [a, b, c].iter().filter(|won| **won).count();
@@ -87,26 +87,26 @@ pub(super) async fn a_clean_start_gets_an_empty_session(place: Box<dyn Place>) {
     let save = Op::SaveSession { sid, epoch: 1, record: Box::new(record("one")) };
     let received = Op::Received { sid, epoch: 1, packet_id: packet_id(5) };
     apply(&store, &[save, inline(sid, 1), received]).await;
-    let clean = store.claim(&Claim { is_clean: true, ..claim_of("one", 2) }).await.unwrap();
+    let clean = store.claim(&Claim { is_clean: true, ..new_claim("one", 2) }).await.unwrap();
     assert_eq!((clean.record, clean.queue.len(), clean.received.len()), (None, 0, 0));
     let late = apply(&store, &[inline(sid, 2)]).await;
     let is_refused = late.fenced == [sid];
     assert!(is_refused, "the session of before takes nothing");
-    settle(&store).await;
+    run_maintenance(&store).await;
     assert_eq!(seqs(&store, clean.sid).await, [0u64; 0]);
-    assert_eq!(store.claim(&claim_of("one", 3)).await.unwrap().sid, clean.sid);
+    assert_eq!(store.claim(&new_claim("one", 3)).await.unwrap().sid, clean.sid);
 }
 
-pub(super) async fn claims_that_go_together_are_answered_each_by_itself(place: Box<dyn Place>) {
+pub(super) async fn batched_claims_get_individual_results(place: Box<dyn Place>) {
     let store = place.open().await;
     let (kept, cleaned, lost) =
         (claim(&store, "kept", 1).await, claim(&store, "cleaned", 1).await, claim(&store, "lost", 9).await);
     let save = |sid, name| Op::SaveSession { sid, epoch: 1, record: Box::new(record(name)) };
     apply(&store, &[save(kept, "kept"), inline(kept, 1), save(cleaned, "cleaned"), inline(cleaned, 1)]).await;
-    let mut claims: Vec<Claim> = (0..300).map(|n| claim_of(&format!("new-{n}"), 2)).collect();
-    claims.insert(7, claim_of("kept", 2));
-    claims.insert(100, Claim { is_clean: true, ..claim_of("cleaned", 2) });
-    claims.push(claim_of("lost", 2));
+    let mut claims: Vec<Claim> = (0..300).map(|n| new_claim(&format!("new-{n}"), 2)).collect();
+    claims.insert(7, new_claim("kept", 2));
+    claims.insert(100, Claim { is_clean: true, ..new_claim("cleaned", 2) });
+    claims.push(new_claim("lost", 2));
     let mut answers = store.claim_all(&claims).await;
     assert_eq!(answers.pop(), Some(Err(StoreError::Fenced { stored: 9 })), "the other answers are theirs all the same");
     let answers: Vec<_> = answers.into_iter().map(Result::unwrap).collect();
@@ -134,7 +134,7 @@ pub(super) async fn unsaved_claim_is_dropped_at_its_epoch(place: Box<dyn Place>)
     assert_eq!(outcome.fenced, [sid]);
     assert_eq!(store.scan_sessions(None, 10, false).await.unwrap().items.len(), 1);
     assert_eq!(apply(&store, &[Op::DropSession { sid, epoch: 2 }]).await.fenced, []);
-    settle(&store).await;
+    run_maintenance(&store).await;
     assert_eq!(store.scan_sessions(None, 10, false).await.unwrap().items, []);
 }
 
@@ -167,17 +167,17 @@ pub(super) async fn fence_refuses_the_previous_process(place: Box<dyn Place>) {
 pub(super) async fn stale_claim_of_former_owner_is_refused(place: Box<dyn Place>) {
     let store = place.open().await;
     let sid = claim(&store, "one", 5).await;
-    let held = |epoch, held| Claim { held: Some(held), ..claim_of("one", epoch) };
+    let held = |epoch, held| Claim { held: Some(held), ..new_claim("one", epoch) };
     assert_eq!(store.claim(&held(6, 5)).await.unwrap().sid, sid, "it is its still");
     assert_eq!(store.claim(&held(6, 5)).await.unwrap().sid, sid, "an answer that was lost");
     assert_eq!(store.claim(&held(8, 7)).await.unwrap().sid, sid, "a claim between has not come");
-    store.claim(&Claim { node: "b".into(), ..claim_of("one", 9) }).await.unwrap();
+    store.claim(&Claim { node: "b".into(), ..new_claim("one", 9) }).await.unwrap();
     assert_eq!(store.claim(&held(10, 8)).await, Err(StoreError::Fenced { stored: 9 }));
-    let many = [held(10, 8), claim_of("two", 1)];
+    let many = [held(10, 8), new_claim("two", 1)];
     assert_eq!(store.claim_all(&many).await.remove(0), Err(StoreError::Fenced { stored: 9 }));
     assert_eq!(claim(&store, "one", 10).await, sid, "as the store has it");
     assert_eq!(store.claim(&held(1, 1)).await, Err(StoreError::Fenced { stored: 10 }));
-    let new = Claim { held: Some(3), ..claim_of("three", 4) };
+    let new = Claim { held: Some(3), ..new_claim("three", 4) };
     assert_eq!(store.claim(&new).await.unwrap().record, None, "what has ended is nobody's");
 }
 

@@ -44,7 +44,7 @@ impl<S: Replicated> Pair<S> {
     pub fn start() -> Self {
         let primary = S::primary();
         let pair = Self { directory: tempfile::tempdir().unwrap(), other: primary.replica(), primary };
-        pair.lead();
+        pair.link_to_primary();
         pair
     }
 
@@ -62,7 +62,7 @@ impl<S: Replicated> Pair<S> {
         self.other.take_over(&self.primary);
         self.primary.demote(demoted);
         std::mem::swap(&mut self.primary, &mut self.other);
-        self.lead();
+        self.link_to_primary();
     }
 
     /// Starts a new replica to replace the old primary.
@@ -74,7 +74,7 @@ impl<S: Replicated> Pair<S> {
         self.other.demote(Demoted::IsKilled);
     }
 
-    fn lead(&self) {
+    fn link_to_primary(&self) {
         let next = self.directory.path().join("next");
         symlink(self.primary.socket(), &next).unwrap();
         std::fs::rename(next, self.socket()).unwrap();
@@ -82,7 +82,7 @@ impl<S: Replicated> Pair<S> {
 }
 
 #[expect(clippy::disallowed_methods, reason = "what is waited for is another process")]
-pub(super) fn until(what: &str, is_so: impl Fn() -> bool) {
+pub(super) fn wait_until(what: &str, is_so: impl Fn() -> bool) {
     let deadline = Instant::now() + TIMEOUT;
     while !is_so() {
         assert!(Instant::now() < deadline, "waited {TIMEOUT:?} for: {what}");

@@ -59,17 +59,17 @@ pub(super) async fn the_same_batch_again_changes_nothing(place: Box<dyn Place>) 
     }
     assert_eq!(store.apply(&[&ops, &ops], true).await.unwrap(), [Outcome::default(), Outcome::default()]);
     assert_eq!(seqs(&store, sid).await, [1, 2]);
-    let claimed = store.claim(&claim_of("one", 1)).await.unwrap();
+    let claimed = store.claim(&new_claim("one", 1)).await.unwrap();
     let in_flight = claimed.queue.iter().filter(|one| one.packet_id.is_some()).count();
     assert_eq!((in_flight, claimed.received.len(), claimed.queue.len()), (1, 1, 2));
     apply(&store, &[Op::Ack { sid, epoch: 1, seq: 1 }, Op::Ack { sid, epoch: 1, seq: 2 }]).await;
-    settle(&store).await;
+    run_maintenance(&store).await;
     assert_eq!(store.stats().shared_messages, 0, "an entry that was given twice names its message once");
 }
 
-pub(super) async fn shared_body_goes_with_its_last_entry(place: Box<dyn Place>) {
+pub(super) async fn shared_body_is_freed_with_last_entry(place: Box<dyn Place>) {
     let store = place.open().await;
-    settle(&store).await;
+    run_maintenance(&store).await;
     let mut sids = Vec::new();
     for n in 0..100 {
         sids.push(claim(&store, &format!("client-{n}"), 1).await);
@@ -88,13 +88,13 @@ pub(super) async fn shared_body_goes_with_its_last_entry(place: Box<dyn Place>) 
         apply(&store, &[Op::Ack { sid: *sid, epoch: 1, seq: 1 }]).await;
         apply(&store, &[Op::Ack { sid: *sid, epoch: 1, seq: 1 }]).await; // repetition has no effect
     }
-    settle(&store).await;
+    run_maintenance(&store).await;
     assert_eq!(store.stats().shared_messages, 0, "nothing names it any more");
     apply(&store, &[put(), shared(sids[0], 2, body.id)]).await;
     assert_eq!(fetch_all(&store, sids[0]).await.len(), 1, "it is written anew when it is named anew");
 }
 
-pub(super) async fn a_shared_message_survives_a_reopen_and_then_goes(place: Box<dyn Place>) {
+pub(super) async fn shared_body_is_freed_after_a_reopen(place: Box<dyn Place>) {
     let store = place.open().await;
     let (one, two) = (claim(&store, "one", 1).await, claim(&store, "two", 1).await);
     let body = message(5, b"for two");
@@ -103,11 +103,11 @@ pub(super) async fn a_shared_message_survives_a_reopen_and_then_goes(place: Box<
     // Test before and during the counting of references.
     apply(&store, &[Op::Ack { sid: one, epoch: 1, seq: 1 }]).await;
     assert_eq!(*fetch_all(&store, two).await[0].message, *body);
-    settle(&store).await;
+    run_maintenance(&store).await;
     assert_eq!(*fetch_all(&store, two).await[0].message, *body);
     assert_eq!(store.stats().shared_messages, 1);
     apply(&store, &[Op::Ack { sid: two, epoch: 1, seq: 1 }]).await;
-    settle(&store).await;
+    run_maintenance(&store).await;
     assert_eq!(store.stats().shared_messages, 0);
 }
 
@@ -128,7 +128,7 @@ pub(super) async fn entries_leave_one_by_one_or_in_a_range(place: Box<dyn Place>
 
 pub(super) async fn changes_of_one_commit_see_each_other(place: Box<dyn Place>) {
     let store = place.open().await;
-    settle(&store).await;
+    run_maintenance(&store).await;
     let sid = claim(&store, "one", 1).await;
     let body = message(5, b"for many");
     let put = Op::PutMessage(body.id, body.clone());
@@ -138,11 +138,11 @@ pub(super) async fn changes_of_one_commit_see_each_other(place: Box<dyn Place>) 
     let second: Vec<Op> = (4..=200).map(|seq| inline(sid, seq)).chain([range, inline(sid, 201)]).collect();
     store.apply(&[&first, &second], true).await.unwrap();
     assert_eq!(seqs(&store, sid).await, [201]);
-    settle(&store).await;
+    run_maintenance(&store).await;
     assert_eq!(store.stats().shared_messages, 0);
     apply(&store, &[put.clone(), shared(sid, 202, body.id)]).await;
     apply(&store, &[ack(202), ack(202), put, shared(sid, 203, body.id)]).await;
-    settle(&store).await;
+    run_maintenance(&store).await;
     assert_eq!(*fetch_all(&store, sid).await[1].message, *body, "it is named again by the commit that let it go");
 }
 
@@ -151,7 +151,7 @@ pub(super) async fn ten_thousand_changes_are_one_batch(place: Box<dyn Place>) {
     let sid = claim(&store, "one", 1).await;
     let ops: Vec<Op> = (1..=10_000).map(|seq| inline(sid, seq)).collect();
     assert_eq!(apply(&store, &ops).await, Outcome::default());
-    assert_eq!(store.claim(&claim_of("one", 1)).await.unwrap().queue.len(), 10_000);
+    assert_eq!(store.claim(&new_claim("one", 1)).await.unwrap().queue.len(), 10_000);
     let Some(store) = reopen(&*place, store).await else { return };
     assert_eq!(seqs(&store, sid).await.len(), 10_000);
 }

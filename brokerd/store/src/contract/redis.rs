@@ -87,11 +87,11 @@ impl Server {
 
     /// Executes a command and returns the raw answer, which must be short.
     pub fn tell(&self, command: &str) -> String {
-        tell(&self.socket(), command)
+        send_command(&self.socket(), command)
     }
 }
 
-pub(super) fn tell(socket: &Path, command: &str) -> String {
+pub(super) fn send_command(socket: &Path, command: &str) -> String {
     let mut stream = UnixStream::connect(socket).unwrap();
     stream.write_all(format!("{command}\r\n").as_bytes()).unwrap();
     stream.shutdown(Shutdown::Write).unwrap(); // Sentinel has no QUIT

@@ -2,7 +2,7 @@
 
 use std::path::PathBuf;
 
-use super::pairs::{Demoted, Replicated, until};
+use super::pairs::{Demoted, Replicated, wait_until};
 use super::redis;
 use super::servers::{Kind, Server, postgres_program, run, unprivileged};
 
@@ -23,7 +23,7 @@ impl Replicated for redis::Server {
     fn replica(&self) -> Self {
         let replica = Self::primary();
         replica.tell(&format!("REPLICAOF 127.0.0.1 {}", self.port()));
-        until("the replica has what the primary has", || has_all(self, &replica));
+        wait_until("the replica has what the primary has", || is_in_sync(self, &replica));
         replica
     }
 
@@ -52,11 +52,11 @@ impl redis::Server {
     /// Blocks new writes at `before`, and waits until this replica has all earlier ones.
     pub(super) fn catch_up(&self, before: &Self) {
         before.tell("CLIENT PAUSE 60000 WRITE");
-        until("the replica has what the primary has", || has_all(before, self));
+        wait_until("the replica has what the primary has", || is_in_sync(before, self));
     }
 }
 
-fn has_all(primary: &redis::Server, replica: &redis::Server) -> bool {
+fn is_in_sync(primary: &redis::Server, replica: &redis::Server) -> bool {
     let told = |server: &redis::Server, name: &str| {
         let info = server.tell("INFO replication");
         info.lines().find_map(|line| Some(line.strip_prefix(name)?.strip_prefix(':')?.to_owned()))
@@ -80,17 +80,17 @@ impl Replicated for Postgres {
         copy.args(["-h", &self.0.address(), "-U", "brokerd", "-c", "fast", "-X", "stream", "-R", "--no-sync", "-D"]);
         run(copy.arg(replica.dir.join("data")));
         replica.go_on();
-        self.ask("ALTER SYSTEM SET synchronous_standby_names = '*'");
-        self.ask("SELECT pg_reload_conf()");
+        self.execute("ALTER SYSTEM SET synchronous_standby_names = '*'");
+        self.execute("SELECT pg_reload_conf()");
         let is_sync = "SELECT count(*) FROM pg_stat_replication WHERE sync_state = 'sync'";
-        until("the replica is waited for", || self.0.tell(is_sync).as_deref() == Some("1"));
+        wait_until("the replica is waited for", || self.0.tell(is_sync).as_deref() == Some("1"));
         Self(replica)
     }
 
     fn take_over(&self, _: &Self) {
-        self.ask("SELECT pg_promote()");
-        self.ask("ALTER SYSTEM RESET synchronous_standby_names"); // it has no replica yet
-        self.ask("SELECT pg_reload_conf()");
+        self.execute("SELECT pg_promote()");
+        self.execute("ALTER SYSTEM RESET synchronous_standby_names"); // it has no replica yet
+        self.execute("SELECT pg_reload_conf()");
     }
 
     /// A demoted server needs no other change, because its commits wait for a missing replica.
@@ -106,14 +106,14 @@ impl Replicated for Postgres {
 }
 
 impl Postgres {
-    fn ask(&self, text: &str) {
+    fn execute(&self, text: &str) {
         assert!(self.0.ask(text), "{text}");
     }
 }
 
 impl Replicated for Mariadb {
     fn primary() -> Self {
-        let mut server = Server::make(Kind::Mariadb);
+        let mut server = Server::with_data_dir(Kind::Mariadb);
         let port = free_port();
         server.arguments = vec!["--skip-networking=0".into(), "--bind-address=127.0.0.1".into()];
         server.arguments.extend([format!("--port={port}"), format!("--server-id={port}"), "--log-bin=log".into()]);
@@ -127,16 +127,16 @@ impl Replicated for Mariadb {
     fn replica(&self) -> Self {
         let replica = Self::primary();
         let port = self.0.tell("SELECT @@port").unwrap();
-        replica.ask(&format!(
+        replica.execute(&format!(
             "CHANGE MASTER TO MASTER_HOST='127.0.0.1', MASTER_PORT={port}, MASTER_USER='root', MASTER_CONNECT_RETRY=1, \
              MASTER_USE_GTID=slave_pos; START SLAVE"
         ));
-        self.ask("SET GLOBAL rpl_semi_sync_master_enabled = 1");
+        self.execute("SET GLOBAL rpl_semi_sync_master_enabled = 1");
         let is_on = |name: &str, value: &str| {
             let said = self.0.tell(&format!("SHOW STATUS LIKE 'Rpl_semi_sync_master_{name}'"));
             said.is_some_and(|said| said.ends_with(value))
         };
-        until("the replica is waited for", || is_on("clients", "1") && is_on("status", "ON"));
+        wait_until("the replica is waited for", || is_on("clients", "1") && is_on("status", "ON"));
         // Wait until the replica also has the earlier changes. The primary waits for it only for new ones.
         let position = self.0.tell("SELECT @@gtid_binlog_pos").unwrap();
         let caught_up = replica.0.tell(&format!("SELECT MASTER_GTID_WAIT('{position}', 60)"));
@@ -145,11 +145,11 @@ impl Replicated for Mariadb {
     }
 
     fn take_over(&self, _: &Self) {
-        self.ask("STOP SLAVE IO_THREAD");
+        self.execute("STOP SLAVE IO_THREAD");
         let is_done =
             "SELECT COUNT(*) FROM information_schema.processlist WHERE state LIKE 'Slave has read all relay log%'";
-        until("the replica has done what it was told", || self.0.tell(is_done).as_deref() == Some("1"));
-        self.ask("STOP SLAVE; RESET SLAVE ALL");
+        wait_until("the replica has done what it was told", || self.0.tell(is_done).as_deref() == Some("1"));
+        self.execute("STOP SLAVE; RESET SLAVE ALL");
     }
 
     /// A demoted server needs no other change, because its commits wait for a missing replica.
@@ -165,7 +165,7 @@ impl Replicated for Mariadb {
 }
 
 impl Mariadb {
-    fn ask(&self, text: &str) {
+    fn execute(&self, text: &str) {
         assert!(self.0.ask(text), "{text}");
     }
 }

@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use tempfile::TempDir;
 
-use super::pairs::{Demoted, Replicated, until};
+use super::pairs::{Demoted, Replicated, wait_until};
 use super::redis::{self, Server};
 use super::replicas::free_port;
 
@@ -39,13 +39,13 @@ impl Sentinel {
         command.arg(file).arg("--sentinel").stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null());
         let process = command.spawn().expect("redis-server is missing: apt-get install redis-server");
         let sentinel = Self { directory, process };
-        until("Sentinel answers", || std::os::unix::net::UnixStream::connect(&socket).is_ok());
-        sentinel.tell("SENTINEL DEBUG info-period 200 ask-period 200");
+        wait_until("Sentinel answers", || std::os::unix::net::UnixStream::connect(&socket).is_ok());
+        sentinel.send_command("SENTINEL DEBUG info-period 200 ask-period 200");
         sentinel
     }
 
-    fn tell(&self, command: &str) -> String {
-        redis::tell(&self.directory.path().join("sentinel.sock"), command)
+    fn send_command(&self, command: &str) -> String {
+        redis::send_command(&self.directory.path().join("sentinel.sock"), command)
     }
 }
 
@@ -66,7 +66,9 @@ impl Replicated for Watched {
     fn replica(&self) -> Self {
         let server = self.server.replica();
         let line = format!("127.0.0.1:{}", server.port());
-        until("Sentinel knows the replica", || self.sentinel.tell("SENTINEL REPLICAS watched").contains(&line));
+        wait_until("Sentinel knows the replica", || {
+            self.sentinel.send_command("SENTINEL REPLICAS watched").contains(&line)
+        });
         Self { server, sentinel: self.sentinel.clone() }
     }
 
@@ -74,8 +76,9 @@ impl Replicated for Watched {
     fn take_over(&self, before: &Self) {
         self.server.catch_up(&before.server);
         before.server.stop();
-        let is_told = || self.sentinel.tell("SENTINEL GET-MASTER-ADDR-BY-NAME watched").contains(self.server.port());
-        until("Sentinel says that the replica is the primary", is_told);
+        let is_told =
+            || self.sentinel.send_command("SENTINEL GET-MASTER-ADDR-BY-NAME watched").contains(self.server.port());
+        wait_until("Sentinel says that the replica is the primary", is_told);
     }
 
     /// Sentinel makes the server a replica when it returns.

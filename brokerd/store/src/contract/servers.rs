@@ -10,7 +10,7 @@ use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::time::{Duration, Instant};
 
 /// Runs a server and prints its process id. Ends it on request, or when the parent process ends.
-const KEEPER: &str = r#"dir="$1"; shift
+const SUPERVISOR_SCRIPT: &str = r#"dir="$1"; shift
 "$@" >>"$dir/log" 2>&1 </dev/null &
 pid=$!
 echo "$pid"
@@ -34,15 +34,15 @@ pub struct Server {
     pub(super) kind: Kind,
     pub(super) dir: PathBuf,
     pub(super) arguments: Vec<String>,
-    keeper: Mutex<Option<(Child, u32)>>,
+    supervisor: Mutex<Option<(Child, u32)>>,
     databases: AtomicU64,
-    making: Mutex<()>,
+    create_lock: Mutex<()>,
 }
 
 impl Server {
     #[must_use]
     pub fn start(kind: Kind) -> Self {
-        let server = Self::make(kind);
+        let server = Self::with_data_dir(kind);
         server.go_on();
         server
     }
@@ -50,7 +50,7 @@ impl Server {
     /// Starts a server that also accepts TLS, with a certificate and its key (PEM). Returns the address for TLS too.
     #[must_use]
     pub fn start_with_tls(kind: Kind, certificate: &str, key: &str) -> (Self, String) {
-        let mut server = Self::make(kind);
+        let mut server = Self::with_data_dir(kind);
         let path = |name: &str| server.dir.join(name).display().to_string();
         let (certificate_file, key_file) = (path("certificate.pem"), path("key.pem"));
         std::fs::write(&certificate_file, certificate).unwrap();
@@ -80,7 +80,7 @@ impl Server {
     }
 
     /// A new data directory takes more than a second of CPU time. So the tests of one `tests/run` copy the first one.
-    pub(super) fn make(kind: Kind) -> Self {
+    pub(super) fn with_data_dir(kind: Kind) -> Self {
         let Some(shared) = std::env::var_os("BROKERD_TEST_SHARED") else { return Self::initialize(kind) };
         let template = PathBuf::from(shared).join(format!("{kind:?}"));
         let lock = std::fs::File::create(template.with_extension("lock")).unwrap();
@@ -121,7 +121,7 @@ impl Server {
         let dir = tempfile::Builder::new().prefix("brokerd-sql-").tempdir().unwrap().keep();
         std::fs::set_permissions(&dir, PermissionsExt::from_mode(0o755)).unwrap();
         let (keeper, databases, making) = (Mutex::default(), AtomicU64::new(0), Mutex::default());
-        let server = Self { kind, dir, arguments: Vec::new(), keeper, databases, making };
+        let server = Self { kind, dir, arguments: Vec::new(), supervisor: keeper, databases, create_lock: making };
         if is_root() {
             run(Command::new("chown").arg("nobody:nogroup").arg(&server.dir));
         }
@@ -132,14 +132,14 @@ impl Server {
         let deadline = Instant::now() + TIMEOUT;
         loop {
             let mut keeper = Command::new("sh");
-            keeper.args(["-c", KEEPER, "keeper"]).arg(&self.dir);
+            keeper.args(["-c", SUPERVISOR_SCRIPT, "keeper"]).arg(&self.dir);
             let server = self.command();
             keeper.arg(server.get_program()).args(server.get_args());
             let mut keeper = keeper.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().unwrap();
             let mut line = String::new();
             BufReader::new(keeper.stdout.take().unwrap()).read_line(&mut line).unwrap();
             let pid = line.trim().parse().unwrap();
-            *self.keeper.lock().unwrap() = Some((keeper, pid));
+            *self.supervisor.lock().unwrap() = Some((keeper, pid));
             while is_alive(pid) {
                 if self.ask("SELECT 1") {
                     return;
@@ -174,21 +174,21 @@ impl Server {
     }
 
     pub fn kill(&self) {
-        if let Some((mut keeper, _)) = self.keeper.lock().unwrap().take() {
+        if let Some((mut keeper, _)) = self.supervisor.lock().unwrap().take() {
             let _ = keeper.stdin.take().unwrap().write_all(b"stop\n");
             let _ = keeper.wait();
         }
     }
 
     pub fn signal(&self, name: &str) {
-        if let Some((_, pid)) = &*self.keeper.lock().unwrap() {
+        if let Some((_, pid)) = &*self.supervisor.lock().unwrap() {
             run(Command::new("kill").args([&format!("-{name}"), &pid.to_string()]));
         }
     }
 
     /// Sends a signal to the main process and its children. PostgreSQL has one for each connection.
     pub fn signal_all(&self, name: &str) {
-        let Some(pid) = self.keeper.lock().unwrap().as_ref().map(|(_, pid)| *pid) else { return };
+        let Some(pid) = self.supervisor.lock().unwrap().as_ref().map(|(_, pid)| *pid) else { return };
         let children = std::fs::read_to_string(format!("/proc/{pid}/task/{pid}/children")).unwrap_or_default();
         for process in [pid.to_string()].iter().map(String::as_str).chain(children.split_whitespace()) {
             // A process that has just ended needs no signal.
@@ -215,7 +215,7 @@ impl Server {
 
     #[must_use]
     pub fn database(&self) -> String {
-        let _one_by_one = self.making.lock().unwrap(); // a template cannot be copied twice at the same time
+        let _one_by_one = self.create_lock.lock().unwrap(); // a template cannot be copied twice at the same time
         let name = format!("database_{}", self.databases.fetch_add(1, Relaxed));
         assert!(self.ask(&format!("CREATE DATABASE {name}")), "no database could be made: {}", self.log());
         name

@@ -27,12 +27,12 @@ pub(super) async fn a_session_comes_back_as_it_was_saved(place: Box<dyn Place>) 
     let save = |record| Op::SaveSession { sid, epoch: 1, record: Box::new(record) };
     apply(&store, &[save(record("ünï"))]).await;
     apply(&store, &[save(full_record("ünï"))]).await;
-    assert_eq!(store.claim(&claim_of("ünï", 2)).await.unwrap().record, Some(full_record("ünï")));
+    assert_eq!(store.claim(&new_claim("ünï", 2)).await.unwrap().record, Some(full_record("ünï")));
     let Some(store) = reopen(&*place, store).await else { return };
-    assert_eq!(store.claim(&claim_of("ünï", 3)).await.unwrap().record, Some(full_record("ünï")));
+    assert_eq!(store.claim(&new_claim("ünï", 3)).await.unwrap().record, Some(full_record("ünï")));
 }
 
-pub(super) async fn what_is_in_flight_comes_back_in_its_state(place: Box<dyn Place>) {
+pub(super) async fn in_flight_state_is_restored(place: Box<dyn Place>) {
     let store = place.open().await;
     let sid = claim(&store, "one", 1).await;
     let mut ops: Vec<Op> = (1..=5).map(|seq| inline(sid, seq)).collect();
@@ -42,7 +42,7 @@ pub(super) async fn what_is_in_flight_comes_back_in_its_state(place: Box<dyn Pla
     apply(&store, &[Op::Released { sid, epoch: 1, seq: 3, packet_id: packet_id(13) }]).await;
     apply(&store, &[Op::Ack { sid, epoch: 1, seq: 1 }, Op::Ack { sid, epoch: 1, seq: 3 }]).await;
     let check = async |store: &Arc<dyn Backend>, epoch| {
-        let claimed = store.claim(&claim_of("one", epoch)).await.unwrap();
+        let claimed = store.claim(&new_claim("one", epoch)).await.unwrap();
         let known = |one: &Waiting| (one.seq, one.packet_id, one.is_released, one.size > 0);
         let expected =
             [(2, Some(packet_id(12)), true, false), (4, Some(packet_id(14)), false, true), (5, None, false, true)];
@@ -53,7 +53,7 @@ pub(super) async fn what_is_in_flight_comes_back_in_its_state(place: Box<dyn Pla
     let Some(store) = reopen(&*place, store).await else { return };
     check(&store, 3).await;
     apply(&store, &[Op::Ack { sid, epoch: 3, seq: 2 }, Op::Ack { sid, epoch: 3, seq: 4 }]).await;
-    assert_eq!(store.claim(&claim_of("one", 4)).await.unwrap().queue.len(), 1);
+    assert_eq!(store.claim(&new_claim("one", 4)).await.unwrap().queue.len(), 1);
 }
 
 pub(super) async fn received_packet_ids_come_back_until_they_are_released(place: Box<dyn Place>) {
@@ -64,7 +64,7 @@ pub(super) async fn received_packet_ids_come_back_until_they_are_released(place:
     apply(&store, &[Op::ReceivedReleased { sid, epoch: 1, packet_id: packet_id(300) }]).await;
     let ids = async |store: &Arc<dyn Backend>, epoch| {
         let mut ids: Vec<u16> = Vec::new();
-        ids.extend(store.claim(&claim_of("one", epoch)).await.unwrap().received.iter().map(|id| id.get()));
+        ids.extend(store.claim(&new_claim("one", epoch)).await.unwrap().received.iter().map(|id| id.get()));
         ids.sort_unstable();
         ids
     };
@@ -75,7 +75,7 @@ pub(super) async fn received_packet_ids_come_back_until_they_are_released(place:
 
 pub(super) async fn a_dropped_session_leaves_nothing(place: Box<dyn Place>) {
     let store = place.open().await;
-    settle(&store).await;
+    run_maintenance(&store).await;
     let (sid, other) = (claim(&store, "one", 1).await, claim(&store, "other", 1).await);
     let body = message(1, b"for many");
     let mut ops = vec![Op::PutMessage(body.id, body.clone()), shared(sid, 5001, body.id), inline(other, 1)];
@@ -86,11 +86,11 @@ pub(super) async fn a_dropped_session_leaves_nothing(place: Box<dyn Place>) {
     assert_eq!(apply(&store, &[Op::DropSession { sid, epoch: 1 }]).await, Outcome::default());
     let left = store.scan_sessions(None, 100, true).await.unwrap().items;
     assert_eq!(left.iter().map(|one| &*one.client_id).collect::<Vec<_>>(), ["other"], "it is gone at once");
-    settle(&store).await;
+    run_maintenance(&store).await;
     assert_eq!(seqs(&store, sid).await, [0u64; 0]);
     assert_eq!(store.stats().shared_messages, 0);
     assert_eq!(seqs(&store, other).await, [1]);
-    let again = store.claim(&claim_of("one", 2)).await.unwrap();
+    let again = store.claim(&new_claim("one", 2)).await.unwrap();
     assert_eq!((again.record, again.queue.len()), (None, 0));
 }
 
@@ -131,7 +131,7 @@ pub(super) async fn sessions_are_listed_page_by_page_with_their_queues(place: Bo
     }
 }
 
-pub(super) async fn a_session_ends_when_its_time_comes_and_not_before(place: Box<dyn Place>) {
+pub(super) async fn a_session_expires_exactly_on_time(place: Box<dyn Place>) {
     let store = place.open().await;
     let cases = [
         ("away", Some(1_000), 60),
@@ -154,9 +154,9 @@ pub(super) async fn a_session_ends_when_its_time_comes_and_not_before(place: Box
     };
     assert_eq!(round(60_999).await, [""; 0].map(Box::from));
     assert_eq!(round(61_000).await, ["away"].map(Box::from));
-    settle(&store).await;
+    run_maintenance(&store).await;
     assert_eq!(store.scan_sessions(None, 100, false).await.unwrap().items.len(), 3);
-    assert_eq!(store.claim(&claim_of("away", 2)).await.unwrap().record, None);
+    assert_eq!(store.claim(&new_claim("away", 2)).await.unwrap().record, None);
 }
 
 pub(super) async fn a_message_expires_but_not_in_flight(place: Box<dyn Place>) {

@@ -7,12 +7,12 @@ use mqtt::{MessageId, PacketId};
 use platform::hash::{HashMap, HashSet};
 
 use super::engine::Engine;
+use super::index::MemIndex;
 use super::keys::{self, GARBAGE, OWNER, SESSION, Table};
-use super::live::Live;
 use super::{Embedded, read};
 use crate::error::StoreError;
 use crate::format;
-use crate::op::{Body, Entry, Op, Outcome, is_unreceived};
+use crate::op::{Body, Entry, Op, Outcome, cancels_receipt};
 use crate::record::{SessionRecord, Sid, Stamp};
 
 /// Up to this size, a range is removed without reading which entries exist.
@@ -20,49 +20,49 @@ const SHORT_RANGE: u64 = 64;
 
 struct Commit<'a, E: Engine> {
     engine: &'a E,
-    live: &'a mut Live,
+    index: &'a mut MemIndex,
     batch: E::Batch,
     /// Entries of this commit that refer to a shared message. Reads from the engine do not see them yet.
-    naming: HashMap<(Sid, u64), MessageId>,
+    new_refs: HashMap<(Sid, u64), MessageId>,
     enqueued: Vec<(Sid, u64)>,
     /// Entries with a reference that this commit removes. Reads from the engine still see them.
     released: HashSet<(Sid, u64)>,
     /// Messages that may have no references after this commit.
-    loose: Vec<MessageId>,
+    maybe_unused: Vec<MessageId>,
     retained: HashMap<Box<str>, Option<Stamp>>,
     scratch: Vec<u8>,
 }
 
 impl<E: Engine> Embedded<E> {
     pub(super) fn apply_all(&self, batches: &[&[Op]], is_durable: bool) -> Result<Vec<Outcome>, StoreError> {
-        let mut live = self.live.lock();
-        let has_room = self.engine.has_room();
+        let mut live = self.index.lock();
+        let has_room = self.engine.has_space();
         let mut commit = Commit {
             engine: &self.engine,
-            live: &mut live,
+            index: &mut live,
             batch: self.engine.batch(),
-            naming: HashMap::default(),
+            new_refs: HashMap::default(),
             enqueued: Vec::new(),
             released: HashSet::default(),
-            loose: Vec::new(),
+            maybe_unused: Vec::new(),
             retained: HashMap::default(),
             scratch: Vec::new(),
         };
         let outcomes = batches.iter().map(|ops| commit.add(ops, has_room)).collect::<Result<_, _>>()?;
         let batch = commit.finish();
         self.engine.commit(batch, is_durable)?;
-        self.publish(&live);
+        self.update_stats(&live);
         Ok(outcomes)
     }
 }
 
 impl<E: Engine> Commit<'_, E> {
     fn add(&mut self, ops: &[Op], has_room: bool) -> Result<Outcome, StoreError> {
-        let is_refused = |live: &Live, (sid, epoch)| live.owners.get(&sid).is_none_or(|owner| owner.epoch > epoch);
-        let is_unreceived = is_unreceived(ops, |op| op.owner().is_some_and(|owner| is_refused(self.live, owner)));
+        let is_refused = |live: &MemIndex, (sid, epoch)| live.owners.get(&sid).is_none_or(|owner| owner.epoch > epoch);
+        let is_unreceived = cancels_receipt(ops, |op| op.owner().is_some_and(|owner| is_refused(self.index, owner)));
         let mut outcome = Outcome { is_unreceived, ..Outcome::default() };
         for op in ops {
-            if let Some(owner) = op.owner().filter(|owner| is_refused(self.live, *owner)) {
+            if let Some(owner) = op.owner().filter(|owner| is_refused(self.index, *owner)) {
                 outcome.fenced.push(owner.0);
                 continue;
             }
@@ -76,37 +76,37 @@ impl<E: Engine> Commit<'_, E> {
             if outcome.is_full && matches!(op, Op::DropDelayed(_)) {
                 continue;
             }
-            self.make(op)?;
+            self.apply_op(op)?;
         }
         outcome.fenced.sort_unstable();
         outcome.fenced.dedup();
         Ok(outcome)
     }
 
-    fn make(&mut self, op: &Op) -> Result<(), StoreError> {
+    fn apply_op(&mut self, op: &Op) -> Result<(), StoreError> {
         match op {
             Op::PutMessage(id, message) => self.put_message(*id, message),
             Op::Enqueue { sid, seq, entry, .. } => self.enqueue(*sid, *seq, entry)?,
-            Op::Sent { sid, seq, packet_id, .. } => self.sent(*sid, *seq, *packet_id, false),
+            Op::Sent { sid, seq, packet_id, .. } => self.mark_sent(*sid, *seq, *packet_id, false),
             Op::Released { sid, seq, packet_id, .. } => {
                 self.remove_entry(*sid, *seq)?;
-                self.sent(*sid, *seq, *packet_id, true);
+                self.mark_sent(*sid, *seq, *packet_id, true);
             }
             Op::Ack { sid, seq, .. } => self.acknowledge(*sid, *seq)?,
             Op::AckRange { sid, first, last, .. } => self.acknowledge_range(*sid, *first, *last)?,
             Op::Received { sid, packet_id, .. } => {
-                self.put_flight(*sid, &keys::received(*sid, packet_id.get()), &[]);
+                self.put_in_flight(*sid, &keys::received(*sid, packet_id.get()), &[]);
             }
             Op::ReceivedReleased { sid, packet_id, .. } => {
                 self.engine.remove(&mut self.batch, Table::Flight, &keys::received(*sid, packet_id.get()));
             }
             Op::SaveSession { sid, epoch, record } => {
-                self.raise(*sid, *epoch);
+                self.raise_epoch(*sid, *epoch);
                 self.save_session(*sid, record);
             }
             Op::DropSession { sid, .. } => self.drop_session(*sid)?,
             Op::PutRetained { topic, stamp, message, expires_at } => {
-                if self.is_later(topic, *stamp)? {
+                if self.is_newest(topic, *stamp)? {
                     self.scratch.clear();
                     format::encode_retained(*stamp, message.as_deref(), *expires_at, &mut self.scratch);
                     self.engine.put(&mut self.batch, Table::Retained, topic.as_bytes(), &self.scratch);
@@ -114,7 +114,7 @@ impl<E: Engine> Commit<'_, E> {
                 }
             }
             Op::DropRetained { topic, stamp } => {
-                if self.is_later(topic, *stamp)? {
+                if self.is_newest(topic, *stamp)? {
                     self.engine.remove(&mut self.batch, Table::Retained, topic.as_bytes());
                     self.retained.insert(topic.clone(), None);
                 }
@@ -136,13 +136,13 @@ impl<E: Engine> Commit<'_, E> {
     }
 
     fn put_message(&mut self, id: MessageId, message: &SharedMessage) {
-        if self.live.references.contains_key(&id) {
+        if self.index.references.contains_key(&id) {
             return; // an existing reference proves that the message is stored
         }
         self.scratch.clear();
         format::encode_message(message, &mut self.scratch);
         self.engine.put(&mut self.batch, Table::Bodies, &format::encode_id(id), &self.scratch);
-        self.loose.push(id);
+        self.maybe_unused.push(id);
     }
 
     fn enqueue(&mut self, sid: Sid, seq: u64, entry: &Entry) -> Result<(), StoreError> {
@@ -155,16 +155,16 @@ impl<E: Engine> Commit<'_, E> {
         self.engine.put(&mut self.batch, Table::Queue, &key, &self.scratch);
         self.enqueued.push((sid, seq));
         if let Body::Shared(id, _) = entry.body {
-            if self.live.is_counted(&key) {
-                self.live.refer(sid, id);
+            if self.index.is_counted(&key) {
+                self.index.add_reference(sid, id);
             }
-            self.naming.insert((sid, seq), id);
+            self.new_refs.insert((sid, seq), id);
         }
         Ok(())
     }
 
     fn is_repeated(&mut self, sid: Sid, seq: u64, key: &[u8; 16]) -> Result<bool, StoreError> {
-        let Some(owner) = self.live.owners.get_mut(&sid) else { return Ok(false) };
+        let Some(owner) = self.index.owners.get_mut(&sid) else { return Ok(false) };
         owner.is_unused = false;
         if seq > owner.last_seq {
             owner.last_seq = seq;
@@ -173,13 +173,13 @@ impl<E: Engine> Commit<'_, E> {
         Ok(self.enqueued.contains(&(sid, seq)) || self.read(Table::Queue, key).is_some())
     }
 
-    fn sent(&mut self, sid: Sid, seq: u64, packet_id: PacketId, is_released: bool) {
+    fn mark_sent(&mut self, sid: Sid, seq: u64, packet_id: PacketId, is_released: bool) {
         let [high, low] = packet_id.get().to_be_bytes();
-        self.put_flight(sid, &keys::sent(sid, seq), &[high, low, u8::from(is_released)]);
+        self.put_in_flight(sid, &keys::sent(sid, seq), &[high, low, u8::from(is_released)]);
     }
 
-    fn put_flight(&mut self, sid: Sid, key: &[u8], value: &[u8]) {
-        if let Some(owner) = self.live.owners.get_mut(&sid) {
+    fn put_in_flight(&mut self, sid: Sid, key: &[u8], value: &[u8]) {
+        if let Some(owner) = self.index.owners.get_mut(&sid) {
             owner.is_unused = false;
         }
         self.engine.put(&mut self.batch, Table::Flight, key, value);
@@ -198,10 +198,10 @@ impl<E: Engine> Commit<'_, E> {
         let mut there: Vec<u64> = Vec::new();
         let (from, to) = (keys::row(sid, first), keys::row(sid, last));
         let scanned = self.engine.scan(Table::Queue, (Bound::Included(&from), Bound::Included(&to)), &mut |key, _| {
-            there.push(keys::of_row(key).1);
+            there.push(keys::parse_row(key).1);
             ControlFlow::Continue(())
         });
-        unless_damaged(scanned)?;
+        ignore_damage(scanned)?;
         let fresh = self.enqueued.iter().filter(|(of, seq)| *of == sid && (first..=last).contains(seq));
         there.extend(fresh.map(|(_, seq)| *seq));
         there.into_iter().try_for_each(|seq| self.acknowledge(sid, seq))
@@ -209,23 +209,23 @@ impl<E: Engine> Commit<'_, E> {
 
     fn remove_entry(&mut self, sid: Sid, seq: u64) -> Result<(), StoreError> {
         let key = keys::row(sid, seq);
-        if let Some(id) = self.named_by(sid, seq, &key)?
-            && self.live.release(sid, id)
+        if let Some(id) = self.take_reference(sid, seq, &key)?
+            && self.index.release(sid, id)
         {
-            self.loose.push(id);
+            self.maybe_unused.push(id);
         }
         self.engine.remove(&mut self.batch, Table::Queue, &key);
         Ok(())
     }
 
     /// The shared message that an entry refers to. Returns it at most once per entry and commit.
-    fn named_by(&mut self, sid: Sid, seq: u64, key: &[u8; 16]) -> Result<Option<MessageId>, StoreError> {
-        let is_plain = !self.live.naming.contains_key(&sid) || !self.live.is_counted(key);
+    fn take_reference(&mut self, sid: Sid, seq: u64, key: &[u8; 16]) -> Result<Option<MessageId>, StoreError> {
+        let is_plain = !self.index.session_refs.contains_key(&sid) || !self.index.is_counted(key);
         if is_plain {
-            self.naming.remove(&(sid, seq));
+            self.new_refs.remove(&(sid, seq));
             return Ok(None);
         }
-        if let Some(id) = self.naming.remove(&(sid, seq)) {
+        if let Some(id) = self.new_refs.remove(&(sid, seq)) {
             self.released.insert((sid, seq));
             return Ok(Some(id));
         }
@@ -248,8 +248,8 @@ impl<E: Engine> Commit<'_, E> {
 
     /// A client that reconnects to its node gets a higher epoch for the same session. With the old epoch, a partial
     /// copy that another node began to fetch meanwhile would count as newer.
-    fn raise(&mut self, sid: Sid, epoch: u64) {
-        let Some(owner) = self.live.owners.get_mut(&sid).filter(|owner| owner.epoch < epoch) else { return };
+    fn raise_epoch(&mut self, sid: Sid, epoch: u64) {
+        let Some(owner) = self.index.owners.get_mut(&sid).filter(|owner| owner.epoch < epoch) else { return };
         owner.epoch = epoch;
         let key = keys::tagged(OWNER, sid);
         let Some(row) = self.read(Table::Sessions, &key) else { return };
@@ -266,10 +266,10 @@ impl<E: Engine> Commit<'_, E> {
     }
 
     fn drop_session(&mut self, sid: Sid) -> Result<(), StoreError> {
-        drop_session(self.engine, &mut self.batch, self.live, sid)
+        drop_session(self.engine, &mut self.batch, self.index, sid)
     }
 
-    fn is_later(&self, topic: &str, stamp: Stamp) -> Result<bool, StoreError> {
+    fn is_newest(&self, topic: &str, stamp: Stamp) -> Result<bool, StoreError> {
         let known = match self.retained.get(topic) {
             Some(known) => *known,
             None => self.read(Table::Retained, topic.as_bytes()).and_then(|row| format::retained_stamp(&row)),
@@ -278,9 +278,9 @@ impl<E: Engine> Commit<'_, E> {
     }
 
     fn finish(mut self) -> E::Batch {
-        if self.live.knows_all_references() {
-            for id in std::mem::take(&mut self.loose) {
-                if !self.live.references.contains_key(&id) {
+        if self.index.knows_all_references() {
+            for id in std::mem::take(&mut self.maybe_unused) {
+                if !self.index.references.contains_key(&id) {
                     self.engine.remove(&mut self.batch, Table::Bodies, &format::encode_id(id));
                 }
             }
@@ -290,7 +290,7 @@ impl<E: Engine> Commit<'_, E> {
 }
 
 /// Treats damaged rows as missing. Otherwise, the commits of all sessions would fail again and again.
-fn unless_damaged<T: Default>(found: Result<T, StoreError>) -> Result<T, StoreError> {
+fn ignore_damage<T: Default>(found: Result<T, StoreError>) -> Result<T, StoreError> {
     match found {
         Err(error @ StoreError::Damaged(..)) => {
             tracing::error!(%error, "cannot read rows");
@@ -304,16 +304,16 @@ fn unless_damaged<T: Default>(found: Result<T, StoreError>) -> Result<T, StoreEr
 pub(super) fn drop_session<E: Engine>(
     engine: &E,
     batch: &mut E::Batch,
-    live: &mut Live,
+    live: &mut MemIndex,
     sid: Sid,
 ) -> Result<(), StoreError> {
     let owner = keys::tagged(OWNER, sid);
     if let Some((_, _, client_id)) =
-        unless_damaged(engine.get(Table::Sessions, &owner))?.and_then(|value| read::decode_owner(&value).ok())
+        ignore_damage(engine.get(Table::Sessions, &owner))?.and_then(|value| read::decode_owner(&value).ok())
     {
         let client = keys::client(&client_id);
         let is_its =
-            unless_damaged(engine.get(Table::Sessions, &client))?.is_some_and(|value| *value == sid.0.to_be_bytes());
+            ignore_damage(engine.get(Table::Sessions, &client))?.is_some_and(|value| *value == sid.0.to_be_bytes());
         if is_its {
             engine.remove(batch, Table::Sessions, &client);
         }
@@ -323,7 +323,7 @@ pub(super) fn drop_session<E: Engine>(
 }
 
 /// Like [`drop_session`], but leaves the row of the client to the caller.
-pub(super) fn discard_session<E: Engine>(engine: &E, batch: &mut E::Batch, live: &mut Live, sid: Sid) {
+pub(super) fn discard_session<E: Engine>(engine: &E, batch: &mut E::Batch, live: &mut MemIndex, sid: Sid) {
     engine.remove(batch, Table::Sessions, &keys::tagged(OWNER, sid));
     engine.remove(batch, Table::Sessions, &keys::tagged(SESSION, sid));
     if live.owners.remove(&sid).is_none_or(|owner| !owner.is_unused) {

@@ -8,8 +8,8 @@ use async_trait::async_trait;
 use mqtt::MessageId;
 
 use super::Embedded;
-use super::copy::Outgoing;
 use super::engine::Engine;
+use super::replica::Outgoing;
 use crate::backend::{Backend, Caps, Claim, Claimed, Delayed, Expired, Page, Retained, SessionHead, Stored};
 use crate::error::StoreError;
 use crate::note::Note;
@@ -69,7 +69,7 @@ impl<E: Engine> Backend for Embedded<E> {
     }
 
     fn copies(&self) -> Option<&Arc<Outgoing>> {
-        self.engine.copies()
+        self.engine.outgoing()
     }
 
     async fn refill(&self, rows: &[u8], is_last: bool) -> Result<(), StoreError> {
@@ -81,10 +81,14 @@ impl<E: Engine> Backend for Embedded<E> {
     }
 
     fn is_full(&self) -> bool {
-        !self.engine.has_room()
+        !self.engine.has_space()
     }
 
     fn stats(&self) -> BackendStats {
-        BackendStats { disk_bytes: 0, shared_messages: self.shared.load(Relaxed), corrupt: self.corrupt.load(Relaxed) }
+        BackendStats {
+            disk_bytes: 0,
+            shared_messages: self.shared_messages.load(Relaxed),
+            corrupt: self.corrupt.load(Relaxed),
+        }
     }
 }

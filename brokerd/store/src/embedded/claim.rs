@@ -1,8 +1,8 @@
 use super::apply::discard_session;
 use super::engine::Engine;
+use super::index::{MemIndex, Owner};
 use super::keys::{self, OWNER, SESSION, Table};
-use super::live::{Live, Owner};
-use super::waiting::Unfinished;
+use super::unfinished::Unfinished;
 use super::{Embedded, read};
 use crate::backend::{Claim, Claimed};
 use crate::error::StoreError;
@@ -11,20 +11,20 @@ use crate::record::{SessionRecord, Sid};
 
 impl<E: Engine> Embedded<E> {
     pub(super) fn claim_session(&self, claim: &Claim) -> Result<Claimed, StoreError> {
-        let mut live = self.live.lock();
+        let mut live = self.index.lock();
         let mut batch = self.engine.batch();
-        let known = self.granted(claim, &live)?;
+        let known = self.validate_claim(claim, &live)?;
         let sid = self.assign(claim, known, &mut batch, &mut live);
         // This need not be durable. A claim matters only with later changes, and these follow in the same journal.
         self.engine.commit(batch, false)?;
         drop(live);
-        self.claimed(sid)
+        self.load_claimed(sid)
     }
 
     /// Makes Clean Start claims for different clients. A new session has no rows, so none are read.
     pub(super) fn claim_new(&self, claims: &[Claim]) -> Result<Vec<Sid>, StoreError> {
-        let mut live = self.live.lock();
-        let known = claims.iter().map(|claim| self.granted(claim, &live)).collect::<Result<Vec<_>, _>>()?;
+        let mut live = self.index.lock();
+        let known = claims.iter().map(|claim| self.validate_claim(claim, &live)).collect::<Result<Vec<_>, _>>()?;
         let mut batch = self.engine.batch();
         let sids =
             claims.iter().zip(known).map(|(claim, known)| self.assign(claim, known, &mut batch, &mut live)).collect();
@@ -33,17 +33,17 @@ impl<E: Engine> Embedded<E> {
     }
 
     /// Validates a claim. Returns the client's existing session, if any.
-    fn granted(&self, claim: &Claim, live: &Live) -> Result<Option<Sid>, StoreError> {
+    fn validate_claim(&self, claim: &Claim, live: &MemIndex) -> Result<Option<Sid>, StoreError> {
         let known = self.engine.get(Table::Sessions, &keys::client(&claim.client_id))?;
         let known = known.and_then(|value| value.try_into().ok()).map(|value| Sid(u64::from_be_bytes(value)));
         let known = known.filter(|sid| live.owners.contains_key(sid)); // not if it is being removed
         if let Some(sid) = known {
-            self.check(sid, claim, live.owners.get(&sid))?;
+            self.check_epoch(sid, claim, live.owners.get(&sid))?;
         }
         Ok(known)
     }
 
-    fn assign(&self, claim: &Claim, known: Option<Sid>, batch: &mut E::Batch, live: &mut Live) -> Sid {
+    fn assign(&self, claim: &Claim, known: Option<Sid>, batch: &mut E::Batch, live: &mut MemIndex) -> Sid {
         let sid = match known.filter(|_| !claim.is_clean) {
             Some(sid) => sid,
             None => {
@@ -63,24 +63,24 @@ impl<E: Engine> Embedded<E> {
         sid
     }
 
-    fn check(&self, sid: Sid, claim: &Claim, owner: Option<&Owner>) -> Result<(), StoreError> {
+    fn check_epoch(&self, sid: Sid, claim: &Claim, owner: Option<&Owner>) -> Result<(), StoreError> {
         let stored = owner.map_or(0, |owner| owner.epoch);
         let row = self.engine.get(Table::Sessions, &keys::tagged(OWNER, sid))?;
         let node = row.and_then(|row| read::decode_owner(&row).ok()).map(|(_, node, _)| node).unwrap_or_default();
         if claim.is_granted(stored, &node) { Ok(()) } else { Err(StoreError::Fenced { stored }) }
     }
 
-    fn claimed(&self, sid: Sid) -> Result<Claimed, StoreError> {
+    fn load_claimed(&self, sid: Sid) -> Result<Claimed, StoreError> {
         let Unfinished { queue, received } = self.unfinished(sid, sid)?.remove(&sid).unwrap_or_default();
-        Ok(Claimed { sid, record: self.record(sid)?, queue, received })
+        Ok(Claimed { sid, record: self.read_record(sid)?, queue, received })
     }
 
-    fn record(&self, sid: Sid) -> Result<Option<SessionRecord>, StoreError> {
+    fn read_record(&self, sid: Sid) -> Result<Option<SessionRecord>, StoreError> {
         let key = keys::tagged(SESSION, sid);
         let Some(value) = self.engine.get(Table::Sessions, &key)? else { return Ok(None) };
         let record = format::decode_session(&value).ok();
         if record.is_none() {
-            self.suspect(Table::Sessions, &key);
+            self.report_corrupt(Table::Sessions, &key);
         }
         Ok(record)
     }

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use platform::simulation::{self, Change, Tables};
 
-use super::disk::room::Room;
+use super::disk::space::DiskSpace;
 use super::disk::{Disk, DiskSettings};
 use super::engine::{Engine, Range, Visit, remove_up_to};
 use super::keys::Table;
@@ -22,16 +22,16 @@ pub(super) enum Batch {
     Simulated(Vec<Change>),
 }
 
-const OWN_BATCH: &str = "a batch belongs to the engine that made it";
+const FOREIGN_BATCH: &str = "a batch belongs to the engine that made it";
 
 impl Drive {
     pub(super) fn open_replica(settings: &DiskSettings) -> Result<Self, StoreError> {
         Self::simulated(settings).unwrap_or_else(|| Ok(Self::Real(Box::new(Disk::open_replica(settings)?))))
     }
 
-    /// See [`Disk::open_again`].
-    pub(super) fn open_again(settings: &DiskSettings, room: Arc<Room>, has_failed: bool) -> Result<Self, StoreError> {
-        let real = || Ok(Self::Real(Box::new(Disk::open_again(settings, room, has_failed)?)));
+    /// See [`Disk::reopen`].
+    pub(super) fn reopen(settings: &DiskSettings, room: Arc<DiskSpace>, has_failed: bool) -> Result<Self, StoreError> {
+        let real = || Ok(Self::Real(Box::new(Disk::reopen(settings, room, has_failed)?)));
         Self::simulated(settings).unwrap_or_else(real)
     }
 
@@ -61,7 +61,7 @@ impl Engine for Drive {
         match (self, batch) {
             (Self::Real(disk), Batch::Real(batch)) => disk.put(batch, table, key, value),
             (_, Batch::Simulated(changes)) => changes.push((table as usize, key.into(), Some(value.into()))),
-            _ => unreachable!("{OWN_BATCH}"),
+            _ => unreachable!("{FOREIGN_BATCH}"),
         }
     }
 
@@ -69,7 +69,7 @@ impl Engine for Drive {
         match (self, batch) {
             (Self::Real(disk), Batch::Real(batch)) => disk.remove(batch, table, key),
             (_, Batch::Simulated(changes)) => changes.push((table as usize, key.into(), None)),
-            _ => unreachable!("{OWN_BATCH}"),
+            _ => unreachable!("{FOREIGN_BATCH}"),
         }
     }
 
@@ -79,7 +79,7 @@ impl Engine for Drive {
             // Like the real engine, this one syncs nothing for an empty batch.
             (_, Batch::Simulated(changes)) if changes.is_empty() => {}
             (Self::Simulated(tables), Batch::Simulated(changes)) => tables.commit(changes, is_durable),
-            _ => unreachable!("{OWN_BATCH}"),
+            _ => unreachable!("{FOREIGN_BATCH}"),
         }
         Ok(())
     }
@@ -107,9 +107,9 @@ impl Engine for Drive {
         }
     }
 
-    fn tidy(&self) {
+    fn reclaim_space(&self) {
         if let Self::Real(disk) = self {
-            disk.tidy();
+            disk.reclaim_space();
         }
     }
 
@@ -128,9 +128,9 @@ impl Engine for Drive {
         }
     }
 
-    fn has_room(&self) -> bool {
+    fn has_space(&self) -> bool {
         match self {
-            Self::Real(disk) => disk.has_room(),
+            Self::Real(disk) => disk.has_space(),
             Self::Simulated(_) => true,
         }
     }

@@ -3,8 +3,8 @@
 use std::ops::{Bound, ControlFlow};
 use std::sync::Arc;
 
-use super::copy::Outgoing;
 use super::keys::Table;
+use super::replica::Outgoing;
 use crate::error::StoreError;
 
 pub(crate) type Range<'a> = (Bound<&'a [u8]>, Bound<&'a [u8]>);
@@ -24,16 +24,16 @@ pub(crate) trait Engine: std::fmt::Debug + Send + Sync + 'static {
     fn scan(&self, table: Table, range: Range<'_>, visit: Visit<'_>) -> Result<(), StoreError>;
     fn last_key(&self, table: Table) -> Result<Option<Vec<u8>>, StoreError>;
     /// Frees the space of removed rows if worthwhile. Runs after every commit, so it must usually make no system call.
-    fn tidy(&self);
+    fn reclaim_space(&self);
     /// Reads some rows for the initial sync of a replica. Returns whether more can be read now.
-    fn copy_some(&self) -> Result<bool, StoreError> {
+    fn sync_step(&self) -> Result<bool, StoreError> {
         Ok(false)
     }
     /// The outgoing replication stream, if this engine supports replicas.
-    fn copies(&self) -> Option<&Arc<Outgoing>> {
+    fn outgoing(&self) -> Option<&Arc<Outgoing>> {
         None
     }
-    fn has_room(&self) -> bool;
+    fn has_space(&self) -> bool;
     /// Whether the disk lacks the space for a second copy of the tables.
     fn is_short_of_space(&self) -> bool {
         false

@@ -23,24 +23,24 @@ impl<E: Engine> Embedded<E> {
     }
 
     fn expire_sessions(&self, now: UnixMillis, limit: usize, expired: &mut Expired) -> Result<bool, StoreError> {
-        let mut live = self.live.lock();
-        let from = keys::tagged(SESSION, live.expire_session.unwrap_or_default());
+        let mut live = self.index.lock();
+        let from = keys::tagged(SESSION, live.session_cursor.unwrap_or_default());
         let to = keys::tagged(SESSION, Sid(u64::MAX));
         let (mut looked_at, mut last) = (0, None);
         self.engine.scan(Table::Sessions, (Bound::Excluded(&from), Bound::Included(&to)), &mut |key, value| {
-            let sid = keys::of_tagged(key);
+            let sid = keys::parse_tagged(key);
             (looked_at, last) = (looked_at + 1, Some(sid));
             match format::decode_session(value) {
                 Ok(record) if record.ends_at().is_some_and(|at| at <= now) => {
                     expired.sessions.push((sid, record.client_id));
                 }
                 Ok(_) => {}
-                Err(_) => self.suspect(Table::Sessions, key),
+                Err(_) => self.report_corrupt(Table::Sessions, key),
             }
             if looked_at >= limit { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
         })?;
         let is_round = looked_at < limit;
-        live.expire_session = last.filter(|_| !is_round);
+        live.session_cursor = last.filter(|_| !is_round);
         if !expired.sessions.is_empty() {
             let mut batch = self.engine.batch();
             for (sid, _) in &expired.sessions {
@@ -52,24 +52,24 @@ impl<E: Engine> Embedded<E> {
     }
 
     fn expire_entries(&self, now: UnixMillis, limit: usize, expired: &mut Expired) -> Result<bool, StoreError> {
-        let from = self.live.lock().expire_row;
+        let from = self.index.lock().entry_cursor;
         let (mut looked_at, mut last, mut due) = (0, from, Vec::new());
         self.engine.scan(Table::Queue, (Bound::Excluded(&from), Bound::Unbounded), &mut |key, value| {
-            let (sid, seq) = keys::of_row(key);
+            let (sid, seq) = keys::parse_row(key);
             (looked_at, last) = (looked_at + 1, keys::row(sid, seq));
             match format::expiry(value) {
                 Ok(Some(at)) if at <= now => due.push((sid, seq)),
                 Ok(_) => {}
-                Err(_) => self.suspect(Table::Queue, key),
+                Err(_) => self.report_corrupt(Table::Queue, key),
             }
             if looked_at >= limit { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
         })?;
         let is_round = looked_at < limit;
-        self.live.lock().expire_row = if is_round { [0; 16] } else { last };
+        self.index.lock().entry_cursor = if is_round { [0; 16] } else { last };
         let mut ops = Vec::new();
         for (sid, seq) in due {
             let is_in_flight = self.engine.get(Table::Flight, &keys::sent(sid, seq))?.is_some();
-            let epoch = self.live.lock().owners.get(&sid).map(|owner| owner.epoch);
+            let epoch = self.index.lock().owners.get(&sid).map(|owner| owner.epoch);
             if let Some(epoch) = epoch.filter(|_| !is_in_flight) {
                 ops.push(Op::Ack { sid, epoch, seq });
                 expired.messages.push((sid, seq));

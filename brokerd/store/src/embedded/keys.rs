@@ -62,7 +62,7 @@ pub(crate) fn row(sid: Sid, seq: u64) -> [u8; 16] {
 }
 
 /// The session and sequence number in the key of an entry; zeros if the key is invalid.
-pub(crate) fn of_row(key: &[u8]) -> (Sid, u64) {
+pub(crate) fn parse_row(key: &[u8]) -> (Sid, u64) {
     let number = |at: usize| key.get(at..at + 8).and_then(|bytes| bytes.try_into().ok()).map_or(0, u64::from_be_bytes);
     (Sid(number(0)), number(8))
 }
@@ -73,7 +73,7 @@ pub(crate) fn tagged(tag: u8, sid: Sid) -> [u8; 9] {
     key
 }
 
-pub(crate) fn of_tagged(key: &[u8]) -> Sid {
+pub(crate) fn parse_tagged(key: &[u8]) -> Sid {
     Sid(key.get(1..9).and_then(|bytes| bytes.try_into().ok()).map_or(0, u64::from_be_bytes))
 }
 

@@ -9,35 +9,35 @@ use platform::hash::HashSet;
 
 use super::Embedded;
 use super::engine::Engine;
+use super::index::{MemIndex, RefScan};
 use super::keys::{self, GARBAGE, Table};
-use super::live::{Counted, Live};
 use crate::error::StoreError;
 use crate::format::{self, Reader};
 use crate::record::Sid;
 
 /// The row limit of one call. This many rows take a few milliseconds.
-const PIECE: usize = 2000;
+const MAX_ROWS: usize = 2000;
 /// The start of a scan takes as long as this many rows.
 const SCAN_COST: usize = 2;
 
 impl<E: Engine> Embedded<E> {
     /// Returns whether more work is left.
     pub(super) fn maintain_some(&self) -> Result<bool, StoreError> {
-        let is_copying = self.engine.copy_some()?;
-        let mut live = self.live.lock();
-        self.engine.tidy();
-        self.set_aside(&mut live)?;
-        match live.counted {
-            Counted::Below(cursor) => self.count_entries(&mut live, cursor)?,
-            Counted::Entries(after) => self.drop_unnamed(&mut live, after)?,
-            Counted::All => self.collect(&mut live)?,
+        let is_copying = self.engine.sync_step()?;
+        let mut live = self.index.lock();
+        self.engine.reclaim_space();
+        self.quarantine(&mut live)?;
+        match live.ref_scan {
+            RefScan::Below(cursor) => self.count_entries(&mut live, cursor)?,
+            RefScan::Entries(after) => self.drop_orphans(&mut live, after)?,
+            RefScan::All => self.collect_garbage(&mut live)?,
         }
-        self.publish(&live);
-        Ok(is_copying || live.counted != Counted::All || !live.garbage.is_empty())
+        self.update_stats(&live);
+        Ok(is_copying || live.ref_scan != RefScan::All || !live.garbage.is_empty())
     }
 
-    fn set_aside(&self, live: &mut Live) -> Result<(), StoreError> {
-        let suspects = std::mem::take(&mut *self.suspects.lock());
+    fn quarantine(&self, live: &mut MemIndex) -> Result<(), StoreError> {
+        let suspects = std::mem::take(&mut *self.corrupt_keys.lock());
         if suspects.is_empty() {
             return Ok(());
         }
@@ -46,7 +46,7 @@ impl<E: Engine> Embedded<E> {
             let Some(value) = self.engine.get(table, &key)? else { continue };
             if table == Table::Queue
                 && let Some(id) = format::shared_id(&value)
-                && let (sid, seq) = keys::of_row(&key)
+                && let (sid, seq) = keys::parse_row(&key)
                 && live.is_counted(&keys::row(sid, seq))
             {
                 live.release(sid, id); // the message stays, because it may be the damaged part
@@ -57,26 +57,26 @@ impl<E: Engine> Embedded<E> {
         self.engine.commit(batch, false)
     }
 
-    fn count_entries(&self, live: &mut Live, cursor: [u8; 16]) -> Result<(), StoreError> {
+    fn count_entries(&self, live: &mut MemIndex, cursor: [u8; 16]) -> Result<(), StoreError> {
         let (mut looked_at, mut last) = (0, cursor);
         self.engine.scan(Table::Queue, (Bound::Included(&cursor), Bound::Unbounded), &mut |key, value| {
-            let (sid, seq) = keys::of_row(key);
+            let (sid, seq) = keys::parse_row(key);
             if let Some(id) = format::shared_id(value) {
-                live.refer(sid, id);
+                live.add_reference(sid, id);
             }
             // The list may have the session already. A search would cost more than a second removal.
             if !live.owners.contains_key(&sid) && live.garbage.back() != Some(&sid) {
                 live.garbage.push_back(sid);
             }
             (looked_at, last) = (looked_at + 1, keys::row(sid, seq.saturating_add(1)));
-            if looked_at >= PIECE { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
+            if looked_at >= MAX_ROWS { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
         })?;
-        live.counted = if looked_at < PIECE { Counted::Entries(None) } else { Counted::Below(last) };
+        live.ref_scan = if looked_at < MAX_ROWS { RefScan::Entries(None) } else { RefScan::Below(last) };
         Ok(())
     }
 
     /// Removes messages whose last reference was deleted before this process started.
-    fn drop_unnamed(&self, live: &mut Live, after: Option<MessageId>) -> Result<(), StoreError> {
+    fn drop_orphans(&self, live: &mut MemIndex, after: Option<MessageId>) -> Result<(), StoreError> {
         let mut batch = self.engine.batch();
         let from = after.map(format::encode_id);
         let from = from.as_ref().map_or(Bound::Unbounded, |key| Bound::Excluded(&key[..]));
@@ -89,22 +89,22 @@ impl<E: Engine> Embedded<E> {
                 }
             }
             looked_at += 1;
-            if looked_at >= PIECE { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
+            if looked_at >= MAX_ROWS { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
         })?;
-        live.counted = if looked_at < PIECE { Counted::All } else { Counted::Entries(last) };
+        live.ref_scan = if looked_at < MAX_ROWS { RefScan::All } else { RefScan::Entries(last) };
         self.engine.commit(batch, false)
     }
 
     /// Removes the rows of many ended sessions in one commit.
-    fn collect(&self, live: &mut Live) -> Result<(), StoreError> {
+    fn collect_garbage(&self, live: &mut MemIndex) -> Result<(), StoreError> {
         if live.garbage.is_empty() {
             return Ok(());
         }
-        let (mut batch, mut scanned, mut left) = (self.engine.batch(), HashSet::default(), Ok(PIECE));
+        let (mut batch, mut scanned, mut left) = (self.engine.batch(), HashSet::default(), Ok(MAX_ROWS));
         // A second scan would find the rows that this batch removes, and release their messages again.
         while let Ok(limit @ 1..) = left
             && let Some(sid) = live.garbage.front().copied()
-            && scanned.insert((sid, live.collected.0))
+            && scanned.insert((sid, live.gc_cursor.0))
         {
             left = self.collect_table(live, &mut batch, sid, limit).map(|rows| limit.saturating_sub(rows + SCAN_COST));
         }
@@ -114,13 +114,13 @@ impl<E: Engine> Embedded<E> {
     /// Removes up to `limit` rows of the first ended session from one table. Returns their number.
     fn collect_table(
         &self,
-        live: &mut Live,
+        live: &mut MemIndex,
         batch: &mut E::Batch,
         sid: Sid,
         limit: usize,
     ) -> Result<usize, StoreError> {
         let end = sid.0.saturating_add(1).to_be_bytes();
-        let (table, after) = live.collected;
+        let (table, after) = live.gc_cursor;
         let first = sid.0.to_be_bytes();
         let from =
             if after[..8] == first { Bound::Excluded(&after[..key_len(table)]) } else { Bound::Included(&first[..]) };
@@ -139,7 +139,7 @@ impl<E: Engine> Embedded<E> {
             if looked_at >= limit { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
         })?;
         let is_done = looked_at < limit;
-        live.collected = match (table, is_done) {
+        live.gc_cursor = match (table, is_done) {
             (Table::Queue, true) => (Table::Flight, [0; 17]),
             (_, true) => {
                 self.engine.remove(batch, Table::Sessions, &keys::tagged(GARBAGE, sid));

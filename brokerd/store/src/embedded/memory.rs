@@ -65,9 +65,9 @@ impl Engine for Memory {
         Ok(self.rows(table).read().last_key_value().map(|(key, _)| key.to_vec()))
     }
 
-    fn tidy(&self) {}
+    fn reclaim_space(&self) {}
 
-    fn has_room(&self) -> bool {
+    fn has_space(&self) -> bool {
         true
     }
 }

@@ -4,18 +4,18 @@
 mod apply;
 mod backend;
 mod claim;
-pub(crate) mod copy;
 mod disk;
 mod drive;
 mod engine;
 mod expire;
+mod index;
 mod keys;
-mod live;
 mod maintain;
 mod memory;
 pub(crate) mod read;
 mod reopen;
-mod waiting;
+pub(crate) mod replica;
+mod unfinished;
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
@@ -24,49 +24,49 @@ use parking_lot::Mutex;
 
 use crate::backend::{Backend, Caps, Survives};
 use crate::error::StoreError;
-use copy::Teed;
 use engine::Engine;
+use index::MemIndex;
 use keys::Table;
-use live::Live;
 use memory::Memory;
+use replica::Tee;
 
 pub use disk::DiskSettings;
 
-const MAX_SUSPECTS: usize = 1024;
+const MAX_CORRUPT_KEYS: usize = 1024;
 
 #[derive(Debug)]
 struct Embedded<E> {
     engine: E,
     caps: Caps,
-    live: Mutex<Live>,
-    suspects: Mutex<Vec<(Table, Box<[u8]>)>>,
+    index: Mutex<MemIndex>,
+    corrupt_keys: Mutex<Vec<(Table, Box<[u8]>)>>,
     corrupt: AtomicU64,
     /// The number of shared messages after the last change. It has its own field, because `index` may be locked for a
     /// whole fsync.
-    shared: AtomicU64,
+    shared_messages: AtomicU64,
 }
 
 #[must_use]
 pub fn memory() -> Arc<dyn Backend> {
     let caps = Caps { name: "memory", survives: Survives::Nothing, is_shared: false, is_atomic: true };
-    Arc::new(Embedded::with(Memory::default(), caps, Live::default()))
+    Arc::new(Embedded::new(Memory::default(), caps, MemIndex::default()))
 }
 
 /// Like [`memory()`], with a replica on another node from which a restarted node recovers its data.
 #[must_use]
 pub fn copied_memory() -> Arc<dyn Backend> {
     let caps = Caps { name: "memory", survives: Survives::Nothing, is_shared: false, is_atomic: true };
-    Arc::new(Embedded::with(Teed::new(Memory::default(), Arc::default()), caps, Live::default()))
+    Arc::new(Embedded::new(Tee::new(Memory::default(), Arc::default()), caps, MemIndex::default()))
 }
 
 /// Like [`memory()`], but several nodes of one process can share it. For tests of shared stores.
 #[must_use]
 pub fn shared_memory() -> Arc<dyn Backend> {
     let caps = Caps { name: "memory", survives: Survives::Node, is_shared: true, is_atomic: true };
-    Arc::new(Embedded::with(Memory::default(), caps, Live::default()))
+    Arc::new(Embedded::new(Memory::default(), caps, MemIndex::default()))
 }
 
-const DISK: Caps = Caps { name: "disk", survives: Survives::PowerCut, is_shared: false, is_atomic: true };
+const DISK_CAPS: Caps = Caps { name: "disk", survives: Survives::PowerCut, is_shared: false, is_atomic: true };
 
 /// Opens the store in a directory, or creates it. This takes as long as reading the journal. After a failure, the store
 /// reopens itself.
@@ -78,26 +78,26 @@ pub fn disk(settings: &DiskSettings) -> Result<Arc<dyn Backend>, StoreError> {
 }
 
 impl<E: Engine> Embedded<E> {
-    fn with(engine: E, caps: Caps, live: Live) -> Self {
+    fn new(engine: E, caps: Caps, live: MemIndex) -> Self {
         Self {
             engine,
             caps,
-            live: Mutex::new(live),
-            suspects: Mutex::default(),
+            index: Mutex::new(live),
+            corrupt_keys: Mutex::default(),
             corrupt: AtomicU64::new(0),
-            shared: AtomicU64::new(0),
+            shared_messages: AtomicU64::new(0),
         }
     }
 
-    fn publish(&self, live: &Live) {
-        self.shared.store(live.references.len() as u64, Relaxed);
+    fn update_stats(&self, live: &MemIndex) {
+        self.shared_messages.store(live.references.len() as u64, Relaxed);
     }
 
     /// Counts an unreadable record, and schedules its quarantine.
-    fn suspect(&self, table: Table, key: &[u8]) {
-        let mut suspects = self.suspects.lock();
+    fn report_corrupt(&self, table: Table, key: &[u8]) {
+        let mut suspects = self.corrupt_keys.lock();
         let is_new = !suspects.iter().any(|known| known.0 == table && *known.1 == *key);
-        if is_new && suspects.len() < MAX_SUSPECTS {
+        if is_new && suspects.len() < MAX_CORRUPT_KEYS {
             tracing::error!(?table, key = %hex(key), "set aside a record that cannot be read");
             self.corrupt.fetch_add(1, Relaxed);
             suspects.push((table, key.into()));

@@ -11,7 +11,7 @@ use platform::hash::HashMap;
 use super::Embedded;
 use super::engine::Engine;
 use super::keys::{self, OWNER, SESSION, Table};
-use super::waiting::Unfinished;
+use super::unfinished::Unfinished;
 use crate::backend::{Delayed, Page, Retained, SessionHead, Stored};
 use crate::error::StoreError;
 use crate::format::{self, DecodeError, Reader, put_bytes};
@@ -51,12 +51,12 @@ impl<E: Engine> Embedded<E> {
             return Ok(page);
         }
         self.engine.scan(Table::Queue, (Bound::Excluded(&from), Bound::Included(&to)), &mut |key, value| {
-            match self.stored(key, value, &mut shared) {
+            match self.decode_stored(key, value, &mut shared) {
                 Ok(Some(stored)) => {
                     bytes += stored.message.heap_size();
                     page.push(stored);
                 }
-                Ok(None) => unread.push(keys::of_row(key).1),
+                Ok(None) => unread.push(keys::parse_row(key).1),
                 Err(error) => failed = Some(error),
             }
             let is_done = failed.is_some() || page.len() >= max_n || bytes >= max_bytes;
@@ -67,14 +67,14 @@ impl<E: Engine> Embedded<E> {
         for seq in unread {
             let key = keys::row(sid, seq);
             if self.engine.get(Table::Queue, &key)?.is_some() {
-                self.suspect(Table::Queue, &key);
+                self.report_corrupt(Table::Queue, &key);
             }
         }
         failed.map_or(Ok(page), Err)
     }
 
     /// `None` if the entry or its message is unreadable.
-    fn stored(&self, key: &[u8], value: &[u8], shared: &mut Bodies) -> Result<Option<Stored>, StoreError> {
+    fn decode_stored(&self, key: &[u8], value: &[u8], shared: &mut Bodies) -> Result<Option<Stored>, StoreError> {
         let Ok(entry) = format::decode_entry(value) else { return Ok(None) };
         let message = match &entry.body {
             Body::Inline(message) => message.clone(),
@@ -87,7 +87,7 @@ impl<E: Engine> Embedded<E> {
                 }
             },
         };
-        Ok(Some(Stored { seq: keys::of_row(key).1, entry, message }))
+        Ok(Some(Stored { seq: keys::parse_row(key).1, entry, message }))
     }
 
     pub(super) fn session_page(
@@ -102,11 +102,11 @@ impl<E: Engine> Embedded<E> {
         self.engine.scan(Table::Sessions, (Bound::Excluded(&from), Bound::Included(&to)), &mut |key, value| {
             match decode_owner(value) {
                 Ok((epoch, node, client_id)) => {
-                    let sid = keys::of_tagged(key);
+                    let sid = keys::parse_tagged(key);
                     let (queue, received) = (Vec::new(), Vec::new());
                     items.push(SessionHead { sid, client_id, epoch, node, record: None, queue, received });
                 }
-                Err(_) => self.suspect(Table::Sessions, key),
+                Err(_) => self.report_corrupt(Table::Sessions, key),
             }
             if items.len() >= limit { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
         })?;
@@ -129,12 +129,12 @@ impl<E: Engine> Embedded<E> {
         let mut at = items.iter_mut().peekable();
         let (from, to) = (keys::tagged(SESSION, first), keys::tagged(SESSION, last));
         self.engine.scan(Table::Sessions, (Bound::Included(&from), Bound::Included(&to)), &mut |key, value| {
-            let sid = keys::of_tagged(key);
+            let sid = keys::parse_tagged(key);
             while at.next_if(|item| item.sid < sid).is_some() {}
             if let Some(item) = at.next_if(|item| item.sid == sid) {
                 item.record = format::decode_session(value).ok();
                 if item.record.is_none() {
-                    self.suspect(Table::Sessions, key);
+                    self.report_corrupt(Table::Sessions, key);
                 }
             }
             ControlFlow::Continue(())
@@ -151,7 +151,7 @@ impl<E: Engine> Embedded<E> {
             if read < limit {
                 return ControlFlow::Continue(());
             }
-            page.next = Some(keys::of_tagged(key));
+            page.next = Some(keys::parse_tagged(key));
             ControlFlow::Break(())
         })?;
         Ok(page)
@@ -165,7 +165,7 @@ impl<E: Engine> Embedded<E> {
             &mut |key, value| {
                 match format::decode_note(key, value) {
                     Ok(note) => notes.push(note),
-                    Err(_) => self.suspect(Table::Sessions, key),
+                    Err(_) => self.report_corrupt(Table::Sessions, key),
                 }
                 ControlFlow::Continue(())
             },
@@ -183,7 +183,7 @@ impl<E: Engine> Embedded<E> {
         self.engine.scan(Table::Retained, (from, Bound::Unbounded), &mut |key, value| {
             match format::decode_retained(key, value) {
                 Ok(retained) => items.push(retained),
-                Err(_) => self.suspect(Table::Retained, key),
+                Err(_) => self.report_corrupt(Table::Retained, key),
             }
             if items.len() >= limit { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
         })?;
@@ -202,7 +202,7 @@ impl<E: Engine> Embedded<E> {
         self.engine.scan(Table::Delayed, (from, Bound::Unbounded), &mut |key, value| {
             match format::decode_delayed(key, value) {
                 Ok(delayed) => items.push(delayed),
-                Err(_) => self.suspect(Table::Delayed, key),
+                Err(_) => self.report_corrupt(Table::Delayed, key),
             }
             if items.len() >= limit { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
         })?;

@@ -9,13 +9,13 @@ use async_trait::async_trait;
 use mqtt::MessageId;
 use parking_lot::{Mutex, RwLock};
 
-use super::copy::{Outgoing, Teed};
 use super::disk::DiskSettings;
-use super::disk::room::Room;
 use super::disk::size::DirectorySize;
+use super::disk::space::DiskSpace;
 use super::drive::Drive;
-use super::live::Live;
-use super::{DISK, Embedded};
+use super::index::MemIndex;
+use super::replica::{Outgoing, Tee};
+use super::{DISK_CAPS, Embedded};
 use crate::backend::{Backend, Caps, Claim, Claimed, Delayed, Expired, Page, Retained, SessionHead, Stored};
 use crate::error::StoreError;
 use crate::note::Note;
@@ -26,38 +26,38 @@ use crate::stats::BackendStats;
 #[derive(Debug)]
 pub(super) struct Reopening {
     settings: DiskSettings,
-    room: Arc<Room>,
+    space: Arc<DiskSpace>,
     size: DirectorySize,
     /// `None` if the engine failed and is not open again yet. The write lock is held while it opens, which takes as
     /// long as reading the journal.
-    store: RwLock<Option<Embedded<Teed<Drive>>>>,
+    store: RwLock<Option<Embedded<Tee<Drive>>>>,
     /// The last metrics, so that callers do not wait for a disk.
     stats: Mutex<BackendStats>,
-    copies: Arc<Outgoing>,
+    outgoing: Arc<Outgoing>,
 }
 
 impl Reopening {
     pub(super) fn open(settings: &DiskSettings) -> Result<Self, StoreError> {
-        let room = Arc::new(Room::new(settings.directory.clone(), settings.reserve));
+        let room = Arc::new(DiskSpace::new(settings.directory.clone(), settings.reserve));
         let copies = Arc::default();
         let store = RwLock::new(Some(open(settings, &room, &copies, false)?));
         let size = DirectorySize::start(settings.directory.clone())
             .map_err(|error| StoreError::Open(settings.directory.display().to_string(), error.to_string()))?;
-        Ok(Self { settings: settings.clone(), room, size, store, stats: Mutex::default(), copies })
+        Ok(Self { settings: settings.clone(), space: room, size, store, stats: Mutex::default(), outgoing: copies })
     }
 
-    fn read<T>(&self, ask: impl FnOnce(&Embedded<Teed<Drive>>) -> Result<T, StoreError>) -> Result<T, StoreError> {
+    fn read<T>(&self, ask: impl FnOnce(&Embedded<Tee<Drive>>) -> Result<T, StoreError>) -> Result<T, StoreError> {
         match &*self.store.read() {
-            Some(store) if !store.engine.engine.is_dead() => ask(store).map_err(passing),
+            Some(store) if !store.engine.engine.is_dead() => ask(store).map_err(as_transient),
             _ => Err(StoreError::Unavailable("it failed and is being reopened".into())),
         }
     }
 
     /// Changes the store. Only one caller may do so at a time. The first call after a failure reopens the engine.
-    fn write<T>(&self, ask: impl FnOnce(&Embedded<Teed<Drive>>) -> Result<T, StoreError>) -> Result<T, StoreError> {
+    fn write<T>(&self, ask: impl FnOnce(&Embedded<Tee<Drive>>) -> Result<T, StoreError>) -> Result<T, StoreError> {
         let has_failed = self.store.read().as_ref().is_none_or(|store| store.engine.engine.is_dead());
         if has_failed {
-            self.reopen().map_err(passing)?;
+            self.reopen().map_err(as_transient)?;
         }
         self.read(ask)
     }
@@ -67,7 +67,7 @@ impl Reopening {
         if let Some(failed) = slot.take() {
             self.stats.lock().corrupt = failed.corrupt.load(Relaxed);
         }
-        let store = open(&self.settings, &self.room, &self.copies, true)?;
+        let store = open(&self.settings, &self.space, &self.outgoing, true)?;
         store.corrupt.store(self.stats.lock().corrupt, Relaxed);
         tracing::warn!(directory = %self.settings.directory.display(), "the store failed and was reopened");
         *slot = Some(store);
@@ -77,18 +77,18 @@ impl Reopening {
 
 fn open(
     settings: &DiskSettings,
-    room: &Arc<Room>,
+    room: &Arc<DiskSpace>,
     copies: &Arc<Outgoing>,
     has_failed: bool,
-) -> Result<Embedded<Teed<Drive>>, StoreError> {
-    let engine = Teed::new(Drive::open_again(settings, room.clone(), has_failed)?, copies.clone());
+) -> Result<Embedded<Tee<Drive>>, StoreError> {
+    let engine = Tee::new(Drive::reopen(settings, room.clone(), has_failed)?, copies.clone());
     engine.resume_counting()?;
-    let live = Live::load(&engine)?; // reads the owners, but no queues
-    Ok(Embedded::with(engine, DISK, live))
+    let live = MemIndex::load(&engine)?; // reads the owners, but no queues
+    Ok(Embedded::new(engine, DISK_CAPS, live))
 }
 
 /// Makes errors temporary, because a later attempt to reopen may succeed.
-fn passing(error: StoreError) -> StoreError {
+fn as_transient(error: StoreError) -> StoreError {
     match error {
         StoreError::Down(_) | StoreError::Open(..) | StoreError::ReadOnly(..) | StoreError::Locked(_) => {
             StoreError::Unavailable(error.to_string())
@@ -100,7 +100,7 @@ fn passing(error: StoreError) -> StoreError {
 #[async_trait]
 impl Backend for Reopening {
     fn caps(&self) -> Caps {
-        DISK
+        DISK_CAPS
     }
 
     async fn apply(&self, batches: &[&[Op]], is_durable: bool) -> Result<Vec<Outcome>, StoreError> {
@@ -157,11 +157,11 @@ impl Backend for Reopening {
     }
 
     fn is_full(&self) -> bool {
-        !self.room.is_there() // also while the engine is closed for lack of space
+        !self.space.is_available() // also while the engine is closed for lack of space
     }
 
     fn copies(&self) -> Option<&Arc<Outgoing>> {
-        Some(&self.copies)
+        Some(&self.outgoing)
     }
 
     fn stats(&self) -> BackendStats {

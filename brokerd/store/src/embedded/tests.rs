@@ -9,7 +9,7 @@ use mqtt::{Message, Qos};
 
 fn memory() -> Embedded<Memory> {
     let caps = Caps { name: "memory", survives: Survives::Nothing, is_shared: false, is_atomic: true };
-    Embedded::with(Memory::default(), caps, Live::default())
+    Embedded::new(Memory::default(), caps, MemIndex::default())
 }
 
 fn claim(store: &Embedded<Memory>) -> Sid {
@@ -36,7 +36,7 @@ fn ended_sessions_are_collected_together() {
     let received = Op::Received { sid: sids[1], epoch: 1, packet_id: mqtt::PacketId::new(1).unwrap() };
     let drops: Vec<Op> = sids.iter().map(|sid| Op::DropSession { sid: *sid, epoch: 1 }).collect();
     store.apply_all(&[&[enqueue(sids[0], 1), received], &drops], true).unwrap();
-    assert_eq!(store.live.lock().garbage.len(), 2);
+    assert_eq!(store.index.lock().garbage.len(), 2);
     assert!(!store.maintain_some().unwrap());
     for table in [Table::Queue, Table::Flight, Table::Sessions] {
         assert_eq!(store.engine.last_key(table).unwrap(), None);
@@ -74,7 +74,7 @@ fn unreadable_record_is_quarantined_once() {
 }
 
 #[test]
-fn a_session_has_the_epoch_of_its_last_client() {
+fn saving_a_session_raises_its_epoch() {
     let store = memory();
     let sid = claim(&store);
     let record = SessionRecord {
@@ -99,7 +99,7 @@ fn a_session_has_the_epoch_of_its_last_client() {
 }
 
 #[test]
-fn rows_of_nobody_are_not_inherited() {
+fn orphan_rows_are_not_inherited() {
     let store = memory();
     let sid = claim(&store);
     store.apply_all(&[&[enqueue(sid, 1)]], true).unwrap();
@@ -108,7 +108,7 @@ fn rows_of_nobody_are_not_inherited() {
     store.engine.remove(&mut batch, Table::Sessions, &keys::tagged(keys::OWNER, sid));
     store.engine.remove(&mut batch, Table::Sessions, &keys::client("one"));
     store.engine.commit(batch, true).unwrap();
-    *store.live.lock() = Live::load(&store.engine).unwrap();
+    *store.index.lock() = MemIndex::load(&store.engine).unwrap();
     let next = claim(&store);
     assert_ne!(next, sid, "another session has another number");
     assert_eq!(seqs(&store, next), [0u64; 0]);
@@ -117,11 +117,11 @@ fn rows_of_nobody_are_not_inherited() {
 }
 
 #[test]
-fn what_cannot_be_read_is_set_aside_whatever_its_key() {
+fn longest_key_can_be_quarantined() {
     let directory = tempfile::tempdir().unwrap();
     let engine = disk::Disk::open(&DiskSettings { reserve: 0, ..DiskSettings::new(directory.path().into()) }).unwrap();
     let caps = Caps { name: "disk", survives: Survives::PowerCut, is_shared: false, is_atomic: true };
-    let store = Embedded::with(engine, caps, Live::default());
+    let store = Embedded::new(engine, caps, MemIndex::default());
     let topic = "x".repeat(65_535); // the longest topic in MQTT
     let mut batch = store.engine.batch();
     store.engine.put(&mut batch, Table::Retained, topic.as_bytes(), &[99]);
@@ -134,12 +134,12 @@ fn what_cannot_be_read_is_set_aside_whatever_its_key() {
 
 /// Tables that change during a scan, which still shows the old rows.
 #[derive(Debug, Default)]
-struct Busy {
+struct RacingEngine {
     inner: Memory,
-    meanwhile: Mutex<<Memory as Engine>::Batch>,
+    pending: Mutex<<Memory as Engine>::Batch>,
 }
 
-impl Engine for Busy {
+impl Engine for RacingEngine {
     type Batch = <Memory as Engine>::Batch;
     fn batch(&self) -> Self::Batch {
         self.inner.batch()
@@ -162,23 +162,23 @@ impl Engine for Busy {
             rows.push((key.to_vec(), value.to_vec()));
             std::ops::ControlFlow::Continue(())
         })?;
-        self.inner.commit(std::mem::take(&mut *self.meanwhile.lock()), true)?;
+        self.inner.commit(std::mem::take(&mut *self.pending.lock()), true)?;
         let _ = rows.iter().try_for_each(|(key, value)| visit(key, value));
         Ok(())
     }
     fn last_key(&self, table: Table) -> Result<Option<Vec<u8>>, StoreError> {
         self.inner.last_key(table)
     }
-    fn tidy(&self) {}
-    fn has_room(&self) -> bool {
+    fn reclaim_space(&self) {}
+    fn has_space(&self) -> bool {
         true
     }
 }
 
 #[test]
-fn an_entry_that_leaves_while_it_is_read_is_not_damaged() {
+fn entry_removed_during_scan_is_not_corrupt() {
     let caps = Caps { name: "busy", survives: Survives::Nothing, is_shared: false, is_atomic: true };
-    let store = Embedded::with(Busy::default(), caps, Live::default());
+    let store = Embedded::new(RacingEngine::default(), caps, MemIndex::default());
     let claim = Claim { client_id: "one".into(), epoch: 1, node: "a".into(), is_clean: false, held: None };
     let sid = store.claim_session(&claim).unwrap().sid;
     let message = Arc::new(Message::new("a", &[], b"x"));
@@ -192,8 +192,8 @@ fn an_entry_that_leaves_while_it_is_read_is_not_damaged() {
     let mut meanwhile = store.engine.batch();
     store.engine.remove(&mut meanwhile, Table::Queue, &keys::row(sid, 1));
     store.engine.remove(&mut meanwhile, Table::Bodies, &crate::format::encode_id(message.id));
-    *store.engine.meanwhile.lock() = meanwhile;
+    *store.engine.pending.lock() = meanwhile;
     assert!(store.fetch_page(sid, 0, 100, usize::MAX).unwrap().is_empty());
-    let suspects: Vec<_> = store.suspects.lock().iter().map(|(_, key)| keys::of_row(key)).collect();
+    let suspects: Vec<_> = store.corrupt_keys.lock().iter().map(|(_, key)| keys::parse_row(key)).collect();
     assert_eq!(suspects, [(sid, 2)], "the one that is still there");
 }

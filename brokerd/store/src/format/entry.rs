@@ -10,9 +10,9 @@ use crate::op::{Body, Entry};
 const RETAIN: u8 = 1 << 2;
 const EXPIRES: u8 = 1 << 3;
 const GROUP: u8 = 1 << 4;
-const IDS: u8 = 1 << 5;
+const SUB_IDS: u8 = 1 << 5;
 /// The message is stored separately. Its id and size directly follow the flags.
-const NAMED: u8 = 1 << 6;
+const SHARED_BODY: u8 = 1 << 6;
 
 /// Appends an entry: version, flags, id and size of a shared message, optional fields, and an inline message.
 pub fn encode_entry(entry: &Entry, out: &mut Vec<u8>) {
@@ -23,8 +23,8 @@ pub fn encode_entry(entry: &Entry, out: &mut Vec<u8>) {
             | flag(entry.retain, RETAIN)
             | flag(entry.expires_at.is_some(), EXPIRES)
             | flag(entry.shared.is_some(), GROUP)
-            | flag(!entry.subscription_ids.is_empty(), IDS)
-            | flag(matches!(entry.body, Body::Shared(..)), NAMED),
+            | flag(!entry.subscription_ids.is_empty(), SUB_IDS)
+            | flag(matches!(entry.body, Body::Shared(..)), SHARED_BODY),
     );
     if let Body::Shared(id, size) = &entry.body {
         out.extend_from_slice(&encode_id(*id));
@@ -53,12 +53,12 @@ pub fn decode_entry(bytes: &[u8]) -> Result<Entry, DecodeError> {
     let mut reader = Reader::versioned(bytes)?;
     let flags = reader.u8()?;
     let has = |bit: u8| flags & bit != 0;
-    let named = if has(NAMED) { Some((decode_id(&mut reader)?, reader.varint_u32()?)) } else { None };
+    let named = if has(SHARED_BODY) { Some((decode_id(&mut reader)?, reader.varint_u32()?)) } else { None };
     let expires_at = if has(EXPIRES) { Some(reader.varint()?) } else { None };
     let shared =
         if has(GROUP) { Some(NonZeroU32::new(reader.varint_u32()?).ok_or(DecodeError::Malformed)?) } else { None };
     let mut ids = Vec::new();
-    for _ in 0..if has(IDS) { reader.varint()? } else { 0 } {
+    for _ in 0..if has(SUB_IDS) { reader.varint()? } else { 0 } {
         ids.push(reader.varint_u32()?); // reserves no memory, and fails at the end of the record
     }
     let qos = Qos::from_bits(flags & 0b11).ok_or(DecodeError::Malformed)?;
@@ -75,7 +75,7 @@ pub fn decode_entry(bytes: &[u8]) -> Result<Entry, DecodeError> {
 /// The id of the message if it is shared. Does not read the rest.
 pub(crate) fn shared_id(bytes: &[u8]) -> Option<MessageId> {
     let mut reader = Reader::versioned(bytes).ok()?;
-    let is_named = reader.u8().ok()? & NAMED != 0;
+    let is_named = reader.u8().ok()? & SHARED_BODY != 0;
     if is_named { decode_id(&mut reader).ok() } else { None }
 }
 
@@ -83,7 +83,7 @@ pub(crate) fn shared_id(bytes: &[u8]) -> Option<MessageId> {
 pub(crate) fn body_size(bytes: &[u8]) -> u64 {
     let named = || {
         let mut reader = Reader::versioned(bytes).ok()?;
-        let is_named = reader.u8().ok()? & NAMED != 0;
+        let is_named = reader.u8().ok()? & SHARED_BODY != 0;
         if !is_named {
             return None;
         }
@@ -94,7 +94,7 @@ pub(crate) fn body_size(bytes: &[u8]) -> u64 {
 }
 
 /// QoS, size for the limits of a queue, and expiry. Does not read the message.
-pub(crate) fn head(bytes: &[u8]) -> Result<(Qos, u32, Option<u64>), DecodeError> {
+pub(crate) fn entry_header(bytes: &[u8]) -> Result<(Qos, u32, Option<u64>), DecodeError> {
     let flags = bytes.get(1).copied().unwrap_or_default();
     let qos = Qos::from_bits(flags & 0b11).ok_or(DecodeError::Malformed)?;
     Ok((qos, u32::try_from(body_size(bytes)).unwrap_or(u32::MAX), expiry(bytes)?))
@@ -104,7 +104,7 @@ pub(crate) fn head(bytes: &[u8]) -> Result<(Qos, u32, Option<u64>), DecodeError>
 pub(crate) fn expiry(bytes: &[u8]) -> Result<Option<u64>, DecodeError> {
     let mut reader = Reader::versioned(bytes)?;
     let flags = reader.u8()?;
-    if flags & NAMED != 0 {
+    if flags & SHARED_BODY != 0 {
         reader.take(18)?;
         reader.varint()?;
     }

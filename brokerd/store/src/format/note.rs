@@ -85,7 +85,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn missed_message_is_read_whole_or_not_at_all() {
+    fn missed_message_round_trips_unless_truncated() {
         let names = || vec!["$share/a/t".into(), "$share/b/#".into()];
         for (groups, node) in [(Groups::Only(names()), Some("n3".into())), (Groups::AllBut(names()), None)] {
             let (message, expires_at) = (Arc::new(mqtt::Message::new("t", &[], &[])), node.as_ref().map(|_| 9));

@@ -23,7 +23,7 @@ pub fn encode_session(record: &SessionRecord, out: &mut Vec<u8>) {
             | flag(record.will.as_ref().is_some_and(|will| will.expiry.is_some()), WILL_EXPIRES),
     );
     put_bytes(out, record.client_id.as_bytes());
-    out.push(level(record.version));
+    out.push(protocol_level(record.version));
     put_varint(out, u64::from(record.expiry));
     put_varint(out, record.next_seq);
     put_varint(out, u64::from(record.first_serial));
@@ -54,7 +54,7 @@ pub fn decode_session(bytes: &[u8]) -> Result<SessionRecord, DecodeError> {
     let flags = reader.u8()?;
     let has = |bit: u8| flags & bit != 0;
     let client_id = reader.str()?.into();
-    let version = version(reader.u8()?)?;
+    let version = version_of_level(reader.u8()?)?;
     let expiry = reader.varint_u32()?;
     let next_seq = reader.varint()?;
     let (first_serial, serials) = (reader.varint_u32()?, reader.varint_u32()?);
@@ -62,7 +62,7 @@ pub fn decode_session(bytes: &[u8]) -> Result<SessionRecord, DecodeError> {
     let principal = if has(PRINCIPAL) { Some(reader.str()?.into()) } else { None };
     let mut subscriptions = Vec::new();
     for _ in 0..reader.varint()? {
-        subscriptions.push(subscription(&mut reader)?); // fails at the end of the record at the latest
+        subscriptions.push(read_subscription(&mut reader)?); // fails at the end of the record at the latest
     }
     let will = if has(WILL) {
         let delay = reader.varint_u32()?;
@@ -101,7 +101,7 @@ fn put_subscription(granted: &Granted, out: &mut Vec<u8>) {
     put_varint(out, u64::from(granted.serial));
 }
 
-fn subscription(reader: &mut Reader<'_>) -> Result<Granted, DecodeError> {
+fn read_subscription(reader: &mut Reader<'_>) -> Result<Granted, DecodeError> {
     let filter = reader.str()?.into();
     let bits = reader.u8()?;
     let options = SubscriptionOptions {
@@ -113,7 +113,7 @@ fn subscription(reader: &mut Reader<'_>) -> Result<Granted, DecodeError> {
     Ok(Granted { filter, options, id: reader.varint_u32()?, serial: reader.varint_u32()? })
 }
 
-const fn level(version: Version) -> u8 {
+const fn protocol_level(version: Version) -> u8 {
     match version {
         Version::V31 => 3,
         Version::V311 => 4,
@@ -121,7 +121,7 @@ const fn level(version: Version) -> u8 {
     }
 }
 
-const fn version(level: u8) -> Result<Version, DecodeError> {
+const fn version_of_level(level: u8) -> Result<Version, DecodeError> {
     match level {
         3 => Ok(Version::V31),
         4 => Ok(Version::V311),

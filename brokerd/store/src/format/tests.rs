@@ -61,7 +61,7 @@ fn session() -> SessionRecord {
 }
 
 #[test]
-fn what_is_written_is_read_back() {
+fn records_round_trip() {
     let mut bytes = Vec::new();
     encode_message(&message(), &mut bytes);
     assert_eq!(decode_message(&bytes), Ok(message()));
@@ -71,7 +71,10 @@ fn what_is_written_is_read_back() {
         assert_eq!(decode_entry(&bytes).as_ref(), Ok(&entry));
         let is_named = matches!(entry.body, Body::Shared(..));
         assert_eq!(shared_id(&bytes), is_named.then(|| message().id));
-        assert_eq!(head(&bytes), Ok((entry.qos, if is_named { 77 } else { bytes.len() as u32 }, entry.expires_at)));
+        assert_eq!(
+            entry_header(&bytes),
+            Ok((entry.qos, if is_named { 77 } else { bytes.len() as u32 }, entry.expires_at))
+        );
     }
     for will in [session().will, None] {
         bytes.clear();
@@ -93,14 +96,14 @@ fn a_session_that_was_written_without_an_address_is_read() {
 }
 
 #[test]
-fn a_record_that_is_cut_or_changed_anywhere_never_panics() {
+fn corrupt_records_never_panic() {
     let mut session_bytes = Vec::new();
     encode_session(&session(), &mut session_bytes);
     let mut entry_bytes = Vec::new();
     encode_entry(&entries()[0], &mut entry_bytes);
     for bytes in [session_bytes, entry_bytes] {
         for cut in 0..bytes.len() {
-            let _ = (decode_session(&bytes[..cut]), decode_entry(&bytes[..cut]), head(&bytes[..cut]));
+            let _ = (decode_session(&bytes[..cut]), decode_entry(&bytes[..cut]), entry_header(&bytes[..cut]));
             for flip in [0x01, 0x80, 0xFF] {
                 let mut changed = bytes.clone();
                 changed[cut] ^= flip;

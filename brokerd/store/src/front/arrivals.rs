@@ -10,11 +10,11 @@ use platform::hash::HashSet;
 use crate::record::Sid;
 
 /// The capacity of the list. Older arrivals are only counted.
-const LIMIT: usize = 1 << 18;
+const MAX_ARRIVALS: usize = 1 << 18;
 
 /// A position in the list. It is invalid in another process.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Seen {
+pub(crate) struct ArrivalPos {
     pub(crate) process: u64,
     pub(crate) count: u64,
 }
@@ -28,9 +28,9 @@ pub(super) struct Arrivals {
 #[derive(Debug, Default)]
 struct State {
     incoming: HashSet<Sid>,
-    here: VecDeque<Sid>,
+    arrived: VecDeque<Sid>,
     /// The number of arrivals that were evicted from the list.
-    forgotten: u64,
+    evicted: u64,
 }
 
 /// A session that is moving to this node. Drop it when the session has arrived, or will not arrive.
@@ -52,25 +52,25 @@ impl Arrivals {
         Coming { arrivals: self.clone(), sid }
     }
 
-    pub(super) fn is_coming(&self, sid: Sid) -> bool {
+    pub(super) fn is_incoming(&self, sid: Sid) -> bool {
         self.state.lock().incoming.contains(&sid)
     }
 
-    pub(super) fn seen(&self) -> Seen {
+    pub(super) fn position(&self) -> ArrivalPos {
         let state = self.state.lock();
-        Seen { process: self.process, count: state.forgotten + state.here.len() as u64 }
+        ArrivalPos { process: self.process, count: state.evicted + state.arrived.len() as u64 }
     }
 
     /// Returns the first arrivals after a position, and the new position. `None` if the position is no longer known.
-    pub(super) fn since(&self, seen: Seen, limit: usize) -> Option<(Vec<Sid>, Seen)> {
+    pub(super) fn since(&self, seen: ArrivalPos, limit: usize) -> Option<(Vec<Sid>, ArrivalPos)> {
         let state = self.state.lock();
-        let behind = usize::try_from(seen.count.checked_sub(state.forgotten)?).ok()?;
-        if seen.process != self.process || behind > state.here.len() {
+        let behind = usize::try_from(seen.count.checked_sub(state.evicted)?).ok()?;
+        if seen.process != self.process || behind > state.arrived.len() {
             return None;
         }
-        let sids: Vec<Sid> = state.here.range(behind..).take(limit).copied().collect();
+        let sids: Vec<Sid> = state.arrived.range(behind..).take(limit).copied().collect();
         let count = seen.count + sids.len() as u64;
-        Some((sids, Seen { count, ..seen }))
+        Some((sids, ArrivalPos { count, ..seen }))
     }
 }
 
@@ -78,11 +78,11 @@ impl Drop for Coming {
     fn drop(&mut self) {
         let mut state = self.arrivals.state.lock();
         state.incoming.remove(&self.sid);
-        if state.here.len() == LIMIT {
-            state.here.pop_front();
-            state.forgotten += 1;
+        if state.arrived.len() == MAX_ARRIVALS {
+            state.arrived.pop_front();
+            state.evicted += 1;
         }
-        state.here.push_back(self.sid);
+        state.arrived.push_back(self.sid);
     }
 }
 
@@ -92,18 +92,18 @@ mod tests {
     use super::*;
 
     #[test]
-    fn each_arrival_is_told_once_and_an_old_place_is_refused() {
+    fn arrivals_are_listed_once_until_evicted() {
         let arrivals = Arc::new(Arrivals::default());
-        let start = arrivals.seen();
+        let start = arrivals.position();
         let incoming = arrivals.begin(Sid(1));
-        assert!(arrivals.is_coming(Sid(1)) && arrivals.since(start, 9).unwrap().0.is_empty());
+        assert!(arrivals.is_incoming(Sid(1)) && arrivals.since(start, 9).unwrap().0.is_empty());
         drop(incoming);
         drop(arrivals.begin(Sid(2)));
         let (first, seen) = arrivals.since(start, 1).unwrap();
         let (second, end) = arrivals.since(seen, 9).unwrap();
-        assert_eq!((first, second, end), (vec![Sid(1)], vec![Sid(2)], arrivals.seen()));
-        assert!(arrivals.since(Seen { process: start.process ^ 1, ..start }, 9).is_none(), "of another process");
-        (0..LIMIT as u64).for_each(|sid| drop(arrivals.begin(Sid(sid))));
+        assert_eq!((first, second, end), (vec![Sid(1)], vec![Sid(2)], arrivals.position()));
+        assert!(arrivals.since(ArrivalPos { process: start.process ^ 1, ..start }, 9).is_none(), "of another process");
+        (0..MAX_ARRIVALS as u64).for_each(|sid| drop(arrivals.begin(Sid(sid))));
         assert!(arrivals.since(start, 9).is_none(), "forgotten");
         assert!(arrivals.since(end, 9).is_some());
     }

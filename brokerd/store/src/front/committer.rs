@@ -8,31 +8,31 @@ use std::time::Duration;
 use platform::hash::HashSet;
 use tokio::time::{Instant, timeout_at};
 
-use super::contain::contained;
-use super::queue::{Answer, Item, Queue, Work};
+use super::queue::{Item, Queue, ReplyTx, Work};
+use super::unwind::catch_panic;
 use super::{Batch, Commit, Settings};
 use crate::backend::{Backend, Claim, Claimed, MAX_CLAIMS};
 use crate::error::{State, StoreError};
 use crate::op::{Op, Outcome};
 
-const PROBE: Duration = Duration::from_secs(1);
+const PROBE_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Claims for one request, with at most one for each client.
 #[derive(Default)]
 struct Claims {
-    wanted: Vec<Claim>,
-    answers: Vec<Answer<Claimed>>,
+    requests: Vec<Claim>,
+    answers: Vec<ReplyTx<Claimed>>,
     clients: HashSet<Box<str>>,
 }
 
 impl Claims {
-    fn takes(&self, claim: &Claim) -> bool {
-        self.wanted.len() < MAX_CLAIMS && !self.clients.contains(&claim.client_id)
+    fn can_add(&self, claim: &Claim) -> bool {
+        self.requests.len() < MAX_CLAIMS && !self.clients.contains(&claim.client_id)
     }
 
-    fn push(&mut self, claim: Claim, answer: Answer<Claimed>) {
+    fn push(&mut self, claim: Claim, answer: ReplyTx<Claimed>) {
         self.clients.insert(claim.client_id.clone());
-        self.wanted.push(claim);
+        self.requests.push(claim);
         self.answers.push(answer);
     }
 }
@@ -41,34 +41,34 @@ pub(super) struct Committer {
     pub(super) queue: Arc<Queue>,
     pub(super) backend: Arc<dyn Backend>,
     pub(super) settings: Settings,
-    pub(super) dead: Option<StoreError>,
+    pub(super) fatal: Option<StoreError>,
     /// Whether the last maintenance step failed. The failure was already logged.
-    is_untidy: bool,
+    cleanup_failed: bool,
 }
 
 impl Committer {
     pub(super) fn new(queue: Arc<Queue>, backend: Arc<dyn Backend>, settings: Settings) -> Self {
-        Self { queue, backend, settings, dead: None, is_untidy: false }
+        Self { queue, backend, settings, fatal: None, cleanup_failed: false }
     }
 
     pub(super) async fn run(mut self) {
         let most = if self.settings.commit == Commit::Every { 1 } else { usize::MAX };
         let mut last_commit = None;
-        while !self.queue.is_over() {
+        while !self.queue.is_drained() {
             if let Some(copies) = self.backend.copies() {
-                copies.room().await;
+                copies.wait_for_capacity().await;
             }
-            let taken = self.gather(most, last_commit).await;
+            let taken = self.next_items(most, last_commit).await;
             let is_idle = taken.is_none();
             self.queue.set_busy(true);
             if let Some(items) = taken {
                 last_commit = Some(Instant::now());
-                self.carry_out(items).await;
+                self.process(items).await;
             }
-            let is_tidy = self.dead.is_some() || !self.maintain().await;
+            let is_tidy = self.fatal.is_some() || !self.maintain().await;
             self.queue.set_busy(false);
             if is_idle && is_tidy {
-                self.rest().await;
+                self.wait_for_work().await;
             }
             if !is_tidy {
                 last_commit = None; // a wait would also delay the background work
@@ -77,7 +77,7 @@ impl Committer {
     }
 
     /// Takes the work for the next commit, if there is any. Waits for more batches while all that are queued allow it.
-    async fn gather(&self, most: usize, last_commit: Option<Instant>) -> Option<Vec<Item>> {
+    async fn next_items(&self, most: usize, last_commit: Option<Instant>) -> Option<Vec<Item>> {
         loop {
             let delay = self.queue.delay()?;
             let until = last_commit.map(|began| began + delay);
@@ -90,30 +90,30 @@ impl Committer {
 
     /// Waits for work. While the backend is unavailable, it is also probed regularly. Otherwise, an idle caller would
     /// never learn of its recovery.
-    async fn rest(&mut self) {
+    async fn wait_for_work(&mut self) {
         let wake = self.queue.wake.notified(); // work that arrived since `take` has left a permit
-        let is_away = self.dead.is_none() && (self.backend.is_full() || self.queue.state() != State::Ok);
+        let is_away = self.fatal.is_none() && (self.backend.is_full() || self.queue.state() != State::Ok);
         if !is_away {
             return wake.await;
         }
-        if tokio::time::timeout(PROBE, wake).await.is_err() {
+        if tokio::time::timeout(PROBE_INTERVAL, wake).await.is_err() {
             self.queue.set_busy(true);
-            let result = contained(self.backend.probe()).await.flatten();
-            self.note(result.as_ref().err());
+            let result = catch_panic(self.backend.probe()).await.flatten();
+            self.update_state(result.as_ref().err());
             self.queue.set_busy(false);
         }
     }
 
     /// Combines consecutive batches into one commit, and consecutive claims into one request. Runs other work
     /// separately.
-    async fn carry_out(&mut self, items: Vec<Item>) {
+    async fn process(&mut self, items: Vec<Item>) {
         let (mut group, mut claims) = (Vec::new(), Claims::default());
         for item in items {
             if !matches!(item.work, Work::Batch(_)) {
                 self.commit(std::mem::take(&mut group)).await;
             }
             match item.work {
-                Work::Claim(claim, answer) if claims.takes(&claim) => {
+                Work::Claim(claim, answer) if claims.can_add(&claim) => {
                     claims.push(claim, answer);
                     continue;
                 }
@@ -122,7 +122,7 @@ impl Committer {
             match item.work {
                 Work::Batch(batch) => group.push(batch),
                 Work::Claim(claim, answer) => claims.push(claim, answer),
-                work => self.answer(work).await,
+                work => self.handle_request(work).await,
             }
         }
         self.claim(claims).await;
@@ -130,23 +130,23 @@ impl Committer {
     }
 
     async fn claim(&mut self, claims: Claims) {
-        if claims.wanted.is_empty() {
+        if claims.requests.is_empty() {
             return;
         }
-        let results = match &self.dead {
-            Some(dead) => vec![Err(dead.clone()); claims.wanted.len()],
+        let results = match &self.fatal {
+            Some(dead) => vec![Err(dead.clone()); claims.requests.len()],
             None => {
-                let results = contained(self.backend.claim_all(&claims.wanted)).await;
-                results.unwrap_or_else(|error| vec![Err(error); claims.wanted.len()])
+                let results = catch_panic(self.backend.claim_all(&claims.requests)).await;
+                results.unwrap_or_else(|error| vec![Err(error); claims.requests.len()])
             }
         };
         for (result, answer) in results.into_iter().zip(claims.answers) {
-            self.note(result.as_ref().err());
+            self.update_state(result.as_ref().err());
             let _ = answer.send(result); // the caller may have gone
         }
     }
 
-    async fn answer(&mut self, work: Work) {
+    async fn handle_request(&mut self, work: Work) {
         // Callers may have gone, so failures to answer are ignored.
         match work {
             Work::Batch(batch) => self.commit(vec![batch]).await,
@@ -156,47 +156,47 @@ impl Committer {
                 self.claim(claims).await;
             }
             Work::ClaimMany(claims, answer) => {
-                let result = match &self.dead {
+                let result = match &self.fatal {
                     Some(dead) => Err(dead.clone()),
-                    None => contained(self.backend.claim_many(&claims)).await.flatten(),
+                    None => catch_panic(self.backend.claim_many(&claims)).await.flatten(),
                 };
-                self.note(result.as_ref().err());
+                self.update_state(result.as_ref().err());
                 let _ = answer.send(result);
             }
             Work::Fence(node, answer) => {
-                let result = match &self.dead {
+                let result = match &self.fatal {
                     Some(dead) => Err(dead.clone()),
-                    None => contained(self.backend.fence(&node)).await.flatten(),
+                    None => catch_panic(self.backend.fence(&node)).await.flatten(),
                 };
-                self.note(result.as_ref().err());
+                self.update_state(result.as_ref().err());
                 let _ = answer.send(result);
             }
             Work::Refill { rows, is_last, answer } => {
                 #[expect(deprecated)]
-                let result = match &self.dead {
+                let result = match &self.fatal {
                     Some(dead) => Err(dead.clone()),
-                    None => contained(self.backend.refill(&rows, is_last)).await.flatten(),
+                    None => catch_panic(self.backend.refill(&rows, is_last)).await.flatten(),
                 };
                 let _ = answer.send(result);
             }
             Work::Expire(now, limit, answer) => {
-                let result = match &self.dead {
+                let result = match &self.fatal {
                     Some(dead) => Err(dead.clone()),
-                    None => contained(self.backend.expire(now, limit)).await.flatten(),
+                    None => catch_panic(self.backend.expire(now, limit)).await.flatten(),
                 };
-                self.note(result.as_ref().err());
+                self.update_state(result.as_ref().err());
                 let _ = answer.send(result);
             }
 
             Work::Flush(answer) => {
-                let result = match &self.dead {
+                let result = match &self.fatal {
                     Some(dead) => Err(dead.clone()),
                     None => {
                         let is_durable = self.settings.commit != Commit::None;
-                        contained(self.backend.apply(&[&[]], is_durable)).await.flatten().map(|_| ())
+                        catch_panic(self.backend.apply(&[&[]], is_durable)).await.flatten().map(|_| ())
                     }
                 };
-                self.note(result.as_ref().err());
+                self.update_state(result.as_ref().err());
                 let _ = answer.send(result);
             }
         }
@@ -213,7 +213,7 @@ impl Committer {
                 let mut outcomes = outcomes.into_iter();
                 for batch in group {
                     let outcome = outcomes.next().unwrap_or_default();
-                    self.count(&outcome);
+                    self.count_outcome(&outcome);
                     let done = batch.done;
                     match self.backend.copies() {
                         Some(copies) => {
@@ -221,7 +221,7 @@ impl Committer {
                             let reply = move |is_copied| {
                                 done(if is_copied { Ok(outcome) } else { Err(StoreError::no_replica()) })
                             };
-                            copies.when_copied(Box::new(reply), is_local);
+                            copies.when_replicated(Box::new(reply), is_local);
                         }
                         None => done(Ok(outcome)),
                     }
@@ -235,30 +235,30 @@ impl Committer {
     }
 
     async fn maintain(&mut self) -> bool {
-        let result = contained(self.backend.maintain()).await.flatten();
+        let result = catch_panic(self.backend.maintain()).await.flatten();
         if let Err(error) = &result {
-            if !self.is_untidy {
+            if !self.cleanup_failed {
                 tracing::warn!(%error, "cannot clean up the store");
             }
             if matches!(error, StoreError::Down(_)) {
-                self.note(Some(error));
+                self.update_state(Some(error));
             }
         }
-        self.is_untidy = result.is_err();
+        self.cleanup_failed = result.is_err();
         result.unwrap_or(false)
     }
 
-    fn count(&self, outcome: &Outcome) {
+    fn count_outcome(&self, outcome: &Outcome) {
         self.queue.counters.fenced.fetch_add(outcome.fenced.len() as u64, Relaxed);
         self.queue.counters.full.fetch_add(u64::from(outcome.is_full), Relaxed);
     }
 
     /// Updates the state of the store after an answer of the backend.
-    pub(super) fn note(&mut self, error: Option<&StoreError>) {
+    pub(super) fn update_state(&mut self, error: Option<&StoreError>) {
         self.queue.set_busy(true);
         match error {
             Some(StoreError::Down(reason)) => {
-                self.dead = error.cloned();
+                self.fatal = error.cloned();
                 self.queue.set_state(State::Down(reason.clone()));
             }
             Some(StoreError::Unavailable(reason)) => self.queue.set_state(State::Down(reason.clone())),

@@ -18,7 +18,7 @@ pub(super) struct Counters {
 }
 
 impl Counters {
-    pub(super) fn committed(&self, batches: usize, ops: usize, took: Duration) {
+    pub(super) fn record_commit(&self, batches: usize, ops: usize, took: Duration) {
         let micros = u64::try_from(took.as_micros()).unwrap_or(u64::MAX);
         let bucket = SYNC_BOUNDS_MICROS.partition_point(|bound| *bound < micros);
         self.micros[bucket].fetch_add(1, Relaxed);

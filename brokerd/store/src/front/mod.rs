@@ -3,14 +3,14 @@
 
 mod arrivals;
 mod committer;
-mod contain;
 mod counters;
-mod insist;
 mod queue;
 mod reads;
+mod retry;
 #[cfg(test)]
 mod tests;
-mod watch;
+mod unwind;
+mod watchdog;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -18,18 +18,18 @@ use std::time::Duration;
 use platform::hash::HashSet;
 
 use crate::backend::{Backend, Caps, Claim, Claimed, Expired};
-use crate::embedded::copy::Outgoing;
+use crate::embedded::replica::Outgoing;
 use crate::error::{State, StoreError};
 use crate::op::{Op, Outcome};
 use crate::record::{Sid, UnixMillis};
 use crate::stats::Stats;
+pub(crate) use arrivals::ArrivalPos;
 use arrivals::Arrivals;
 pub use arrivals::Coming;
-pub(crate) use arrivals::Seen;
 use committer::Committer;
 use queue::{Item, Queue, Work};
 use reads::Reads;
-use watch::Watch;
+use watchdog::Watchdog;
 
 /// Called after a commit, or after its final failure: the store failed permanently, or was closed while its server was
 /// unavailable. Runs on the committer, so it must only post a message and return.
@@ -94,7 +94,7 @@ pub struct Store {
     committer: Option<std::thread::JoinHandle<()>>,
     arrivals: Arc<Arrivals>,
     /// Present if the backend may block the committer.
-    _watch: Option<Watch>,
+    _watchdog: Option<Watchdog>,
 }
 
 impl Store {
@@ -107,7 +107,7 @@ impl Store {
         let queue = Arc::new(Queue::new(settings));
         if let Some(copies) = backend.copies() {
             let queue = Arc::downgrade(&queue);
-            copies.wake_by(move || {
+            copies.set_waker(move || {
                 if let Some(queue) = queue.upgrade() {
                     queue.wake.notify_one();
                 }
@@ -122,9 +122,9 @@ impl Store {
         let thread = std::thread::Builder::new().name("store".into());
         let committer = thread.spawn(move || runtime.block_on(committer.run())).map_err(failed)?;
         let reads = Reads::on_a_thread().map_err(failed)?;
-        let watch = Watch::start(queue.clone()).map_err(failed)?;
+        let watch = Watchdog::start(queue.clone()).map_err(failed)?;
         let (commit, arrivals) = (settings.commit, Arc::default());
-        Ok(Self { queue, backend, reads, commit, committer: Some(committer), arrivals, _watch: Some(watch) })
+        Ok(Self { queue, backend, reads, commit, committer: Some(committer), arrivals, _watchdog: Some(watch) })
     }
 
     /// Starts a store with an asynchronous backend on this runtime.
@@ -140,9 +140,9 @@ impl Store {
         runtime: &tokio::runtime::Handle,
     ) -> Self {
         runtime.spawn(Committer::new(queue.clone(), backend.clone(), settings).run());
-        let reads = Reads::on(runtime.clone());
+        let reads = Reads::on_runtime(runtime.clone());
         let (commit, arrivals) = (settings.commit, Arc::default());
-        Self { queue, backend, reads, commit, committer: None, arrivals, _watch: None }
+        Self { queue, backend, reads, commit, committer: None, arrivals, _watchdog: None }
     }
 
     #[must_use]
@@ -245,7 +245,7 @@ impl Store {
     /// `Fenced` with the epoch to exceed, or a failure of the store.
     pub async fn claim(&self, claim: Claim) -> Result<Claimed, StoreError> {
         let (answer, answered) = tokio::sync::oneshot::channel();
-        self.ask(Work::Claim(claim, answer))?;
+        self.enqueue_request(Work::Claim(claim, answer))?;
         answered.await.unwrap_or_else(|_| Err(closed()))
     }
 
@@ -261,7 +261,7 @@ impl Store {
             return Err(StoreError::Refused("the claims must be clean, and for different clients".into()));
         }
         let (answer, answered) = tokio::sync::oneshot::channel();
-        self.ask(Work::ClaimMany(claims, answer))?;
+        self.enqueue_request(Work::ClaimMany(claims, answer))?;
         answered.await.unwrap_or_else(|_| Err(closed()))
     }
 
@@ -271,7 +271,7 @@ impl Store {
     /// The store failed.
     pub async fn fence(&self, node: &str) -> Result<(), StoreError> {
         let (answer, answered) = tokio::sync::oneshot::channel();
-        self.ask(Work::Fence(node.into(), answer))?;
+        self.enqueue_request(Work::Fence(node.into(), answer))?;
         answered.await.unwrap_or_else(|_| Err(closed()))
     }
 
@@ -296,7 +296,7 @@ impl Store {
     /// The store failed.
     pub async fn expire(&self, now: UnixMillis, limit: usize) -> Result<Expired, StoreError> {
         let (answer, answered) = tokio::sync::oneshot::channel();
-        self.ask(Work::Expire(now, limit, answer))?;
+        self.enqueue_request(Work::Expire(now, limit, answer))?;
         answered.await.unwrap_or_else(|_| Err(closed()))
     }
 
@@ -307,7 +307,7 @@ impl Store {
     #[deprecated(note = "read the replica with `Held::sessions` and `Held::fetch`, then use `claim` and `write`")]
     pub async fn refill(&self, rows: bytes::Bytes, is_last: bool) -> Result<(), StoreError> {
         let (answer, answered) = tokio::sync::oneshot::channel();
-        self.ask(Work::Refill { rows, is_last, answer })?;
+        self.enqueue_request(Work::Refill { rows, is_last, answer })?;
         answered.await.unwrap_or_else(|_| Err(closed()))
     }
 
@@ -318,17 +318,17 @@ impl Store {
         self.arrivals.begin(sid)
     }
 
-    pub(crate) fn is_coming(&self, sid: Sid) -> bool {
-        self.arrivals.is_coming(sid)
+    pub(crate) fn is_incoming(&self, sid: Sid) -> bool {
+        self.arrivals.is_incoming(sid)
     }
 
     /// The position up to which all arrivals are complete.
-    pub(crate) fn seen(&self) -> Seen {
-        self.arrivals.seen()
+    pub(crate) fn arrival_pos(&self) -> ArrivalPos {
+        self.arrivals.position()
     }
 
     /// Returns the first arrivals after a position, and the new position. `None` if the position is no longer known.
-    pub(crate) fn came_since(&self, seen: Seen, limit: usize) -> Option<(Vec<Sid>, Seen)> {
+    pub(crate) fn arrivals_since(&self, seen: ArrivalPos, limit: usize) -> Option<(Vec<Sid>, ArrivalPos)> {
         self.arrivals.since(seen, limit)
     }
 
@@ -338,12 +338,12 @@ impl Store {
     /// The store failed.
     pub async fn flush(&self) -> Result<(), StoreError> {
         let (answer, answered) = tokio::sync::oneshot::channel();
-        self.ask(Work::Flush(answer))?;
+        self.enqueue_request(Work::Flush(answer))?;
         answered.await.unwrap_or_else(|_| Err(closed()))
     }
 
-    fn ask(&self, work: Work) -> Result<(), StoreError> {
-        if let Some(trouble) = self.queue.trouble() {
+    fn enqueue_request(&self, work: Work) -> Result<(), StoreError> {
+        if let Some(trouble) = self.queue.current_error() {
             return Err(trouble); // the request would wait behind a failing batch
         }
         let ops = if let Work::ClaimMany(claims, _) = &work { claims.len().max(1) } else { 1 };

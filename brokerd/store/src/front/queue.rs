@@ -17,26 +17,26 @@ use crate::stats::Stats;
 /// Keeps a deadline within the range of the clock.
 const MAX_DELAY: Duration = Duration::from_secs(3600);
 
-pub(super) type Answer<T> = oneshot::Sender<Result<T, StoreError>>;
+pub(super) type ReplyTx<T> = oneshot::Sender<Result<T, StoreError>>;
 /// Called once, when the committer dequeues work.
 pub(super) type OnTaken = Box<dyn FnOnce() + Send>;
 /// Called repeatedly while batches are late.
-type Late = Box<dyn Fn() + Send + Sync>;
+type OnLate = Box<dyn Fn() + Send + Sync>;
 
 #[derive(Debug)]
 pub(super) enum Work {
     Batch(Batch),
-    Claim(Claim, Answer<Claimed>),
-    ClaimMany(Vec<Claim>, Answer<Vec<Sid>>),
-    Expire(UnixMillis, usize, Answer<Expired>),
-    Fence(Box<str>, Answer<()>),
-    Flush(Answer<()>),
-    Refill { rows: bytes::Bytes, is_last: bool, answer: Answer<()> },
+    Claim(Claim, ReplyTx<Claimed>),
+    ClaimMany(Vec<Claim>, ReplyTx<Vec<Sid>>),
+    Expire(UnixMillis, usize, ReplyTx<Expired>),
+    Fence(Box<str>, ReplyTx<()>),
+    Flush(ReplyTx<()>),
+    Refill { rows: bytes::Bytes, is_last: bool, answer: ReplyTx<()> },
 }
 
 impl Work {
     /// Whether the caller only waits for an answer, and can repeat the request.
-    const fn is_question(&self) -> bool {
+    const fn is_request(&self) -> bool {
         !matches!(self, Self::Batch(_))
     }
 
@@ -62,7 +62,7 @@ pub(super) struct Item {
 }
 
 #[derive(Default)]
-struct Waiting {
+struct Pending {
     items: VecDeque<Item>,
     ops: usize,
     bytes: usize,
@@ -70,19 +70,19 @@ struct Waiting {
     /// The shortest commit delay of the items since the queue was empty.
     delay: Duration,
     /// Callbacks of the callers that wait for queue capacity, each with one refused item.
-    for_room: Vec<OnTaken>,
+    on_taken: Vec<OnTaken>,
 }
 
 pub(super) struct Queue {
-    waiting: Mutex<Waiting>,
+    pending: Mutex<Pending>,
     /// A lock-free flag for frequent checks: whether the queue has reached half of its limits.
     is_half_full: AtomicBool,
     state: Mutex<State>,
     /// The start of the backend's current operation.
-    begun: Mutex<Option<Instant>>,
+    busy_since: Mutex<Option<Instant>>,
     /// The error for which a batch is being retried. Requests fail with it at once.
-    trouble: Mutex<Option<StoreError>>,
-    late: Mutex<Vec<Late>>,
+    retry_error: Mutex<Option<StoreError>>,
+    on_late: Mutex<Vec<OnLate>>,
     settings: Settings,
     pub(super) wake: Notify,
     pub(super) counters: Counters,
@@ -97,12 +97,12 @@ impl std::fmt::Debug for Queue {
 impl Queue {
     pub(super) fn new(settings: Settings) -> Self {
         Self {
-            waiting: Mutex::default(),
+            pending: Mutex::default(),
             is_half_full: AtomicBool::new(false),
             state: Mutex::default(),
-            begun: Mutex::default(),
-            trouble: Mutex::default(),
-            late: Mutex::default(),
+            busy_since: Mutex::default(),
+            retry_error: Mutex::default(),
+            on_late: Mutex::default(),
             settings,
             wake: Notify::new(),
             counters: Counters::default(),
@@ -123,7 +123,7 @@ impl Queue {
     /// Returns the item if it does not fit. An empty queue accepts any item, because otherwise a batch above the limit
     /// could never be applied.
     pub(super) fn push(&self, item: Item, delay: Duration) -> Result<(), Item> {
-        let mut waiting = self.waiting.lock();
+        let mut waiting = self.pending.lock();
         let is_over =
             waiting.ops + item.ops > self.settings.max_ops || waiting.bytes + item.bytes > self.settings.max_bytes;
         if waiting.is_closed || (is_over && !waiting.items.is_empty()) {
@@ -132,20 +132,20 @@ impl Queue {
         waiting.ops += item.ops;
         waiting.bytes += item.bytes;
         waiting.items.push_back(item);
-        self.look(&waiting);
+        self.update_half_full(&waiting);
         if waiting.items.len() == 1 {
             waiting.delay = Duration::MAX;
         }
-        self.shorten(waiting, if self.is_half_full() { Duration::ZERO } else { delay.min(MAX_DELAY) });
+        self.shorten_delay(waiting, if self.is_half_full() { Duration::ZERO } else { delay.min(MAX_DELAY) });
         Ok(())
     }
 
     pub(super) fn hurry(&self) {
-        self.shorten(self.waiting.lock(), Duration::ZERO);
+        self.shorten_delay(self.pending.lock(), Duration::ZERO);
     }
 
     /// Shortens the commit delay. Wakes the committer only if its deadline moves forward.
-    fn shorten(&self, mut waiting: MutexGuard<'_, Waiting>, delay: Duration) {
+    fn shorten_delay(&self, mut waiting: MutexGuard<'_, Pending>, delay: Duration) {
         if delay < waiting.delay && !waiting.items.is_empty() {
             waiting.delay = delay;
             drop(waiting);
@@ -155,19 +155,19 @@ impl Queue {
 
     /// How long after the start of the last commit the next one must start. `None` if the queue is empty.
     pub(super) fn delay(&self) -> Option<Duration> {
-        let waiting = self.waiting.lock();
+        let waiting = self.pending.lock();
         (!waiting.items.is_empty()).then_some(if waiting.is_closed { Duration::ZERO } else { waiting.delay })
     }
 
     /// Takes as many items as fit in one commit. Returns `None` if the queue is empty. Never mixes batches with
     /// requests, so that waiting requests can be refused while a batch is repeated.
     pub(super) fn take(&self, most: usize) -> Option<Vec<Item>> {
-        let mut waiting = self.waiting.lock();
+        let mut waiting = self.pending.lock();
         let (mut ops, mut bytes, mut count) = (0, 0, 0);
-        let is_question = waiting.items.front().is_some_and(|item| item.work.is_question());
+        let is_question = waiting.items.front().is_some_and(|item| item.work.is_request());
         for item in waiting.items.iter().take(most) {
             let is_over = ops + item.ops > self.settings.commit_ops || bytes + item.bytes > self.settings.commit_bytes;
-            if count > 0 && (is_over || item.work.is_question() != is_question) {
+            if count > 0 && (is_over || item.work.is_request() != is_question) {
                 break;
             }
             (ops, bytes, count) = (ops + item.ops, bytes + item.bytes, count + 1);
@@ -175,94 +175,94 @@ impl Queue {
         waiting.ops -= ops;
         waiting.bytes -= bytes;
         let taken: Vec<Item> = waiting.items.drain(..count).collect();
-        self.look(&waiting);
-        let told = if taken.is_empty() { Vec::new() } else { std::mem::take(&mut waiting.for_room) };
+        self.update_half_full(&waiting);
+        let told = if taken.is_empty() { Vec::new() } else { std::mem::take(&mut waiting.on_taken) };
         drop(waiting);
         told.into_iter().for_each(|tell| tell());
         (!taken.is_empty()).then_some(taken)
     }
 
     /// Records why a batch is being repeated. Refuses all waiting and new requests meanwhile.
-    pub(super) fn set_trouble(&self, trouble: Option<&StoreError>) {
-        *self.trouble.lock() = trouble.cloned();
+    pub(super) fn set_retry_error(&self, trouble: Option<&StoreError>) {
+        *self.retry_error.lock() = trouble.cloned();
         if let Some(trouble) = trouble {
-            self.refuse_questions(trouble);
+            self.refuse_requests(trouble);
         }
     }
 
-    fn refuse_questions(&self, trouble: &StoreError) {
-        let mut waiting = self.waiting.lock();
+    fn refuse_requests(&self, trouble: &StoreError) {
+        let mut waiting = self.pending.lock();
         let waited = std::mem::take(&mut waiting.items).into_iter();
-        let (questions, batches): (VecDeque<Item>, VecDeque<Item>) = waited.partition(|item| item.work.is_question());
+        let (questions, batches): (VecDeque<Item>, VecDeque<Item>) = waited.partition(|item| item.work.is_request());
         waiting.items = batches;
         waiting.ops -= questions.iter().map(|item| item.ops).sum::<usize>();
-        self.look(&waiting);
+        self.update_half_full(&waiting);
         drop(waiting);
         questions.into_iter().for_each(|item| item.work.refuse(trouble));
     }
 
     /// The reason for refusing requests, if any.
-    pub(super) fn trouble(&self) -> Option<StoreError> {
-        let known = self.trouble.lock().clone();
+    pub(super) fn current_error(&self) -> Option<StoreError> {
+        let known = self.retry_error.lock().clone();
         known.or_else(|| self.overdue().map(StoreError::Unavailable))
     }
 
     fn overdue(&self) -> Option<String> {
-        let busy = self.begun.lock().map(|begun| begun.elapsed()).filter(|busy| *busy > self.settings.timeout)?;
+        let busy = self.busy_since.lock().map(|begun| begun.elapsed()).filter(|busy| *busy > self.settings.timeout)?;
         Some(format!("no answer for {} s", busy.as_secs()))
     }
 
     /// Notifies waiting callers if the backend blocks the committer, which cannot do so itself.
-    pub(super) fn tell_if_overdue(&self) {
+    pub(super) fn report_if_overdue(&self) {
         if let Some(why) = self.overdue() {
             let is_known = *self.state.lock() != State::Ok;
             if !is_known {
                 self.set_state(State::Down(why.clone()));
                 self.wake.notify_one(); // the committer may have just finished, and must then correct the state
             }
-            self.refuse_questions(&StoreError::Unavailable(why));
+            self.refuse_requests(&StoreError::Unavailable(why));
             self.report_late();
         }
     }
 
-    pub(super) fn when_late(&self, tell: Late) {
-        self.late.lock().push(tell);
+    pub(super) fn when_late(&self, tell: OnLate) {
+        self.on_late.lock().push(tell);
     }
 
     pub(super) fn report_late(&self) {
-        self.late.lock().iter().for_each(|tell| tell());
+        self.on_late.lock().iter().for_each(|tell| tell());
     }
 
     /// Calls `tell` after the next removal from the queue, or at once if it is empty.
     pub(super) fn when_taken(&self, tell: OnTaken) {
-        let mut waiting = self.waiting.lock();
+        let mut waiting = self.pending.lock();
         if waiting.items.is_empty() {
             drop(waiting);
             return tell();
         }
-        waiting.for_room.push(tell);
+        waiting.on_taken.push(tell);
     }
 
     pub(super) fn is_half_full(&self) -> bool {
         self.is_half_full.load(Relaxed)
     }
 
-    fn look(&self, waiting: &Waiting) {
+    fn update_half_full(&self, waiting: &Pending) {
         let is_half_full = waiting.ops * 2 >= self.settings.max_ops || waiting.bytes * 2 >= self.settings.max_bytes;
         self.is_half_full.store(is_half_full, Relaxed);
     }
 
     pub(super) fn close(&self) {
-        self.waiting.lock().is_closed = true;
+        self.pending.lock().is_closed = true;
         self.wake.notify_one();
     }
 
     pub(super) fn is_closed(&self) -> bool {
-        self.waiting.lock().is_closed
+        self.pending.lock().is_closed
     }
 
-    pub(super) fn is_over(&self) -> bool {
-        let waiting = self.waiting.lock();
+    pub(super) fn is_drained(&self) -> bool {
+        let waiting = self.pending.lock();
         waiting.is_closed && waiting.items.is_empty()
     }
 
@@ -273,7 +273,7 @@ impl Queue {
 
     /// Restarts the timer for the backend's operation, or stops it.
     pub(super) fn set_busy(&self, is_busy: bool) {
-        *self.begun.lock() = is_busy.then(Instant::now);
+        *self.busy_since.lock() = is_busy.then(Instant::now);
     }
 
     pub(super) fn set_state(&self, state: State) {
@@ -289,7 +289,7 @@ impl Queue {
 
     pub(super) fn stats(&self) -> Stats {
         let (queued_ops, queued_bytes) = {
-            let waiting = self.waiting.lock();
+            let waiting = self.pending.lock();
             (waiting.ops as u64, waiting.bytes as u64)
         };
         Stats { queued_ops, queued_bytes, ..self.counters.read() }

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use mqtt::MessageId;
 use tokio::sync::{mpsc, oneshot};
 
-use super::contain::contained;
+use super::unwind::catch_panic;
 use super::{Store, closed};
 use crate::backend::{Backend, Delayed, Page, Retained, SessionHead, Stored};
 use crate::error::StoreError;
@@ -40,7 +40,7 @@ impl Reads {
         Ok(Self::Thread(Some(sender), Some(thread)))
     }
 
-    pub(super) const fn on(runtime: tokio::runtime::Handle) -> Self {
+    pub(super) const fn on_runtime(runtime: tokio::runtime::Handle) -> Self {
         Self::Runtime(runtime)
     }
 
@@ -59,7 +59,7 @@ impl Reads {
     ) -> Result<T, StoreError> {
         let (answer, answered) = oneshot::channel();
         let job: Job = Box::pin(async move {
-            let _ = answer.send(contained(read).await.flatten()); // the caller may have gone
+            let _ = answer.send(catch_panic(read).await.flatten()); // the caller may have gone
         });
         match self {
             Self::Thread(Some(sender), _) => sender.send(job).await.map_err(|_| closed())?,

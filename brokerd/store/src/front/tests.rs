@@ -16,9 +16,9 @@ use crate::stats::BackendStats;
 
 /// A memory backend whose next commits return given errors.
 #[derive(Debug)]
-struct Told {
+struct MockBackend {
     inner: Arc<dyn Backend>,
-    answers: Mutex<VecDeque<StoreError>>,
+    errors: Mutex<VecDeque<StoreError>>,
     /// The number of batches in each commit.
     commits: Mutex<Vec<usize>>,
     /// The number of claims in each request.
@@ -29,7 +29,7 @@ struct Told {
 }
 
 #[async_trait]
-impl Backend for Told {
+impl Backend for MockBackend {
     fn caps(&self) -> Caps {
         self.inner.caps()
     }
@@ -37,14 +37,14 @@ impl Backend for Told {
         drop(self.disk.lock());
         for op in batches.iter().flat_map(|ops| ops.iter()) {
             match op {
-                Op::PutRetained { topic, .. } if &**topic == NEVER => {
+                Op::PutRetained { topic, .. } if &**topic == REJECTED => {
                     return Err(StoreError::Refused("too large".into()));
                 }
-                Op::PutRetained { topic, .. } if &**topic == SOMEHOW => return Err(unavailable()),
+                Op::PutRetained { topic, .. } if &**topic == DISCONNECTS => return Err(unavailable()),
                 _ => {}
             }
         }
-        let told = self.answers.lock().pop_front();
+        let told = self.errors.lock().pop_front();
         self.commits.lock().push(batches.len());
         match told {
             Some(error) => Err(error),
@@ -93,24 +93,24 @@ impl Backend for Told {
 /// The backend panics when this client claims its session.
 const PANICS: &str = "panics";
 /// The backend rejects the first topic permanently, and closes the connection for the second.
-const NEVER: &str = "never";
-const SOMEHOW: &str = "somehow";
+const REJECTED: &str = "never";
+const DISCONNECTS: &str = "somehow";
 /// Settings with this limit get a backend that hangs.
-const STUCK: usize = 77;
+const HANGING_MAX_OPS: usize = 77;
 
-fn told(settings: Settings, answers: impl IntoIterator<Item = StoreError>) -> Arc<Told> {
-    Arc::new(Told {
+fn mock_backend(settings: Settings, answers: impl IntoIterator<Item = StoreError>) -> Arc<MockBackend> {
+    Arc::new(MockBackend {
         inner: crate::memory(),
-        answers: Mutex::new(answers.into_iter().collect()),
+        errors: Mutex::new(answers.into_iter().collect()),
         commits: Mutex::default(),
         claims: Mutex::default(),
-        is_stuck: settings.max_ops == STUCK,
+        is_stuck: settings.max_ops == HANGING_MAX_OPS,
         disk: Mutex::default(),
     })
 }
 
-fn store(settings: Settings, answers: impl IntoIterator<Item = StoreError>) -> (Store, Arc<Told>) {
-    let told = told(settings, answers);
+fn store(settings: Settings, answers: impl IntoIterator<Item = StoreError>) -> (Store, Arc<MockBackend>) {
+    let told = mock_backend(settings, answers);
     (Store::remote(told.clone(), settings, &tokio::runtime::Handle::current()), told)
 }
 
@@ -133,7 +133,7 @@ fn unavailable() -> StoreError {
 }
 
 #[tokio::test(start_paused = true)]
-async fn what_waits_is_one_commit() {
+async fn queued_batches_share_one_commit() {
     let (store, told) = store(Settings::default(), []);
     let answers: Vec<_> = (0..50).map(|_| submit(&store)).collect();
     for answer in answers {
@@ -156,11 +156,11 @@ fn submit_soon(store: &Store) -> oneshot::Receiver<Result<Outcome, StoreError>> 
 /// A store whose last commit has just begun.
 async fn busy_store(settings: Settings) -> Store {
     let (store, _) = store(settings, []);
-    assert_eq!(time_of(submit_soon(&store)).await, Duration::ZERO, "a quiet store commits at once");
+    assert_eq!(latency(submit_soon(&store)).await, Duration::ZERO, "a quiet store commits at once");
     store
 }
 
-async fn time_of(answer: oneshot::Receiver<Result<Outcome, StoreError>>) -> Duration {
+async fn latency(answer: oneshot::Receiver<Result<Outcome, StoreError>>) -> Duration {
     let began = tokio::time::Instant::now();
     answer.await.unwrap().unwrap();
     began.elapsed()
@@ -174,7 +174,7 @@ async fn steady_stream_has_one_commit_in_each_delay() {
         ticks.tick().await;
         drop(submit_soon(&store));
     }
-    assert!(time_of(submit_soon(&store)).await <= DELAY);
+    assert!(latency(submit_soon(&store)).await <= DELAY);
     let commits = told.commits.lock();
     assert_eq!((commits.len(), commits.iter().sum::<usize>()), (101, 1001));
 }
@@ -188,8 +188,8 @@ async fn urgent_work_ends_the_commit_delay() {
         let waiting = submit_soon(&store);
         tokio::task::yield_now().await;
         end(&store);
-        assert_eq!(time_of(waiting).await, Duration::ZERO);
-        assert_eq!(time_of(submit_soon(&store)).await, DELAY, "the next batch waits again");
+        assert_eq!(latency(waiting).await, Duration::ZERO);
+        assert_eq!(latency(submit_soon(&store)).await, DELAY, "the next batch waits again");
     }
 }
 
@@ -199,19 +199,19 @@ async fn closing_ends_the_commit_delay() {
     let waiting = submit_soon(&store);
     tokio::task::yield_now().await;
     drop(store);
-    assert_eq!(time_of(waiting).await, Duration::ZERO);
+    assert_eq!(latency(waiting).await, Duration::ZERO);
 }
 
 #[tokio::test(start_paused = true)]
 async fn only_group_commits_are_delayed() {
     for commit in [Commit::Every, Commit::None] {
         let store = busy_store(Settings { commit, ..Settings::default() }).await;
-        assert_eq!(time_of(submit_soon(&store)).await, Duration::ZERO);
+        assert_eq!(latency(submit_soon(&store)).await, Duration::ZERO);
     }
 }
 
 #[tokio::test(start_paused = true)]
-async fn every_makes_each_batch_a_commit() {
+async fn commit_every_commits_each_batch() {
     let (store, told) = store(Settings { commit: Commit::Every, ..Settings::default() }, []);
     let answers: Vec<_> = (0..5).map(|_| submit(&store)).collect();
     for answer in answers {
@@ -221,7 +221,7 @@ async fn every_makes_each_batch_a_commit() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn none_is_done_before_it_is_committed() {
+async fn commit_none_confirms_before_commit() {
     let (store, told) = store(Settings { commit: Commit::None, ..Settings::default() }, []);
     let mut answer = submit(&store);
     assert!(answer.try_recv().unwrap().is_ok());
@@ -231,7 +231,7 @@ async fn none_is_done_before_it_is_committed() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_full_queue_says_so_early_and_gives_the_batch_back() {
+async fn full_queue_signals_early_and_returns_batch() {
     let (store, _) = store(Settings { max_ops: 10, ..Settings::default() }, []);
     let mut answers: Vec<_> = (0..4).map(|_| submit(&store)).collect();
     assert!(!store.is_full());
@@ -272,7 +272,7 @@ async fn long_outage_is_reported_and_recovers() {
     for answer in [&mut first, &mut second, &mut third] {
         assert!(answer.try_recv().is_err(), "what became of it is not known");
     }
-    told.answers.lock().clear();
+    told.errors.lock().clear();
     for answer in [first, second, third] {
         assert_eq!(answer.await.unwrap(), Ok(Outcome::default()));
     }
@@ -281,7 +281,7 @@ async fn long_outage_is_reported_and_recovers() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn reads_are_answered_during_retries() {
+async fn requests_fail_fast_during_retries() {
     let (store, told) = store(Settings::default(), std::iter::repeat_n(unavailable(), 1000));
     let claim =
         || store.claim(Claim { client_id: "one".into(), epoch: 1, node: "a".into(), is_clean: false, held: None });
@@ -290,14 +290,14 @@ async fn reads_are_answered_during_retries() {
     assert_eq!(claim().await, Err(unavailable()), "it stood behind the batch when this failed first");
     assert_eq!((claim().await, store.flush().await), (Err(unavailable()), Err(unavailable())), "it is known by now");
     assert!(begin.elapsed() < Settings::default().timeout, "{:?}", begin.elapsed());
-    told.answers.lock().clear();
+    told.errors.lock().clear();
     batch.await.unwrap().unwrap();
     assert!(claim().await.is_ok() && store.flush().await.is_ok());
     assert_eq!(store.stats().queued_ops, 0);
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_store_that_is_closed_while_its_server_is_away_gives_up() {
+async fn closing_during_outage_stops_retries() {
     let (store, _) = store(Settings::default(), std::iter::repeat_n(unavailable(), 1000));
     let answer = submit(&store);
     drop(store);
@@ -310,7 +310,7 @@ async fn idle_store_finds_its_server_again() {
     assert!(store.flush().await.is_err());
     tokio::time::sleep(Settings::default().timeout).await;
     assert_eq!(store.state(), State::Down("no route".into()));
-    told.answers.lock().clear();
+    told.errors.lock().clear();
     tokio::time::sleep(Settings::default().timeout).await;
     assert_eq!(store.state(), State::Ok);
     let asked = told.commits.lock().len();
@@ -319,7 +319,7 @@ async fn idle_store_finds_its_server_again() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_store_that_failed_for_good_is_not_asked_again() {
+async fn fatal_error_stops_backend_calls() {
     let dead = StoreError::Down("fsync failed".into());
     let (store, told) = store(Settings::default(), [dead.clone()]);
     assert_eq!(submit(&store).await.unwrap(), Err(dead.clone()));
@@ -334,7 +334,7 @@ async fn a_store_that_failed_for_good_is_not_asked_again() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_store_that_panics_is_down_and_answers_all_who_wait() {
+async fn backend_panic_fails_all_callers() {
     let (store, told) = store(Settings::default(), []);
     let claim =
         |client: &str| Claim { client_id: client.into(), epoch: 1, node: "a".into(), is_clean: false, held: None };
@@ -350,7 +350,7 @@ async fn a_store_that_panics_is_down_and_answers_all_who_wait() {
 
 #[tokio::test(start_paused = true)]
 async fn a_store_that_hangs_is_down_until_it_answers() {
-    let (store, _) = store(Settings { max_ops: STUCK, ..Settings::default() }, []);
+    let (store, _) = store(Settings { max_ops: HANGING_MAX_OPS, ..Settings::default() }, []);
     let claim = Claim { client_id: "one".into(), epoch: 1, node: "a".into(), is_clean: false, held: None };
     let asked = tokio::time::timeout(Settings::default().timeout * 2, store.claim(claim)).await;
     assert!(asked.is_err());
@@ -360,7 +360,7 @@ async fn a_store_that_hangs_is_down_until_it_answers() {
 #[test]
 fn hanging_disk_is_reported_in_time() {
     let settings = Settings { timeout: Duration::from_millis(300), ..Settings::default() };
-    let told = told(settings, []);
+    let told = mock_backend(settings, []);
     let store = Store::embedded(told.clone(), settings).unwrap();
     let (tell, hears) = std::sync::mpsc::sync_channel(1);
     store.when_late(move || {
@@ -394,7 +394,7 @@ async fn waiting_claims_are_merged_in_order() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn who_was_refused_hears_when_something_was_taken() {
+async fn refused_caller_is_notified_on_dequeue() {
     let (store, _) = store(Settings { max_ops: 1, ..Settings::default() }, []);
     let (heard, mut hears) = tokio::sync::mpsc::channel(4);
     let tell = |name: &'static str| {
@@ -416,7 +416,7 @@ async fn who_was_refused_hears_when_something_was_taken() {
 
 #[tokio::test(start_paused = true)]
 async fn unacceptable_batch_is_refused_alone() {
-    for topic in [NEVER, SOMEHOW] {
+    for topic in [REJECTED, DISCONNECTS] {
         let (store, told) = store(Settings::default(), []);
         let before = submit(&store);
         let (mut refused, answer) = batch();

@@ -7,12 +7,12 @@ use mysql_async::prelude::Queryable;
 use mysql_async::{Conn, Error, OptsBuilder, Params, Statement, Value};
 
 use super::Mysql;
-use super::link::{cause, is_too_large};
+use super::link::{error_text, is_too_large};
 use crate::ServerSettings;
 use crate::lookup::{Cell, Connect, ConnectError, Connection, LookupError, MAX_WIRE_BYTES, Rows};
 
 /// The server is stopping, or has closed the connection.
-const CLOSED: [u16; 3] = [1053, 1927, 4031];
+const CLOSED_CODES: [u16; 3] = [1053, 1927, 4031];
 
 pub(crate) struct Server {
     mysql: Mysql,
@@ -21,7 +21,7 @@ pub(crate) struct Server {
     query: String,
 }
 
-struct Open {
+struct LookupConn {
     connection: Conn,
     query: String,
 }
@@ -46,15 +46,15 @@ impl Connect for Server {
         // A row is one packet, and the driver checks its length before it reads it.
         let opened = self.mysql.open(options.max_allowed_packet(Some(MAX_WIRE_BYTES)).into()).await;
         let connection = opened.map_err(|error| ConnectError {
-            error: LookupError::Connection(cause(&error)),
+            error: LookupError::Connection(error_text(&error)),
             max_pause: super::tunnel::max_pause(&error),
         })?;
-        Ok(Box::new(Open { connection, query: self.query.clone() }))
+        Ok(Box::new(LookupConn { connection, query: self.query.clone() }))
     }
 }
 
 #[async_trait]
-impl Connection for Open {
+impl Connection for LookupConn {
     async fn run(&mut self, values: &[Option<String>]) -> Result<Rows, LookupError> {
         // Prepared on its own, so that a mistake in the query is never blamed on a value.
         let statement = self.connection.prep(&*self.query).await?;
@@ -72,14 +72,14 @@ impl Connection for Open {
     }
 }
 
-impl Open {
+impl LookupConn {
     async fn execute(&mut self, statement: Statement, values: &[Option<String>]) -> Result<Rows, LookupError> {
         let values = Params::from(values.iter().map(|value| Value::from(value.as_deref())).collect::<Vec<_>>());
         let mut answer = self.connection.exec_iter(statement, values).await?;
         let mut rows = Rows::default();
         rows.columns = answer.columns_ref().iter().map(|column| column.name_str().into_owned()).collect();
         while let Some(row) = answer.next().await? {
-            rows.push(row.unwrap_raw().into_iter().map(cell).collect())?;
+            rows.push(row.unwrap_raw().into_iter().map(to_cell).collect())?;
         }
         answer.drop_result().await?;
         Ok(rows)
@@ -98,7 +98,7 @@ fn is_wrong_type(code: &str, message: &str, values: &[Option<String>]) -> bool {
     }
 }
 
-fn cell(value: Option<Value>) -> Cell {
+fn to_cell(value: Option<Value>) -> Cell {
     match value {
         None | Some(Value::NULL) => Cell::Null,
         Some(Value::Bytes(bytes)) => Cell::Text(bytes),
@@ -111,11 +111,11 @@ fn cell(value: Option<Value>) -> Cell {
 impl From<Error> for LookupError {
     fn from(error: Error) -> Self {
         match error {
-            Error::Server(said) if !CLOSED.contains(&said.code) => {
+            Error::Server(said) if !CLOSED_CODES.contains(&said.code) => {
                 Self::Query { code: said.code.to_string(), message: said.message }
             }
             other if is_too_large(&other) => Self::TooLarge,
-            other => Self::Connection(cause(&other)),
+            other => Self::Connection(error_text(&other)),
         }
     }
 }

@@ -1,9 +1,9 @@
 //! The store for MySQL 8.0.13 or later, and MariaDB 10.3 or later. `sql` selects the statements.
 
+mod dialect;
 mod link;
 pub(crate) mod lookup;
 mod tunnel;
-mod words;
 
 use std::path::Path;
 use std::sync::Arc;
@@ -85,7 +85,7 @@ impl Mysql {
             .db_name(Some(&settings.database))
             .init(init);
         if let Tls::Verified(authorities) = &settings.tls {
-            stream::trust(authorities)?; // a wrong file prevents the start, but later only delays connections
+            stream::client_config(authorities)?; // a wrong file prevents the start, but later only delays connections
         }
         Ok(Self {
             options: options.into(),
@@ -99,7 +99,7 @@ impl Mysql {
     async fn open(&self, options: Opts) -> Result<Conn, mysql_async::Error> {
         match &self.tls {
             Tls::Verified(authorities) if options.socket().is_none() => {
-                let trust = stream::trust(authorities).map_err(std::io::Error::other)?;
+                let trust = stream::client_config(authorities).map_err(std::io::Error::other)?;
                 Box::pin(tunnel::connect(options, trust)).await
             }
             _ => Conn::new(options).await,
@@ -111,14 +111,14 @@ impl Mysql {
 impl Server for Mysql {
     type Link = MysqlLink;
     const NAME: &'static str = "mysql";
-    const WHO: &'static str =
+    const IDENTIFY: &'static str =
         "SELECT CONCAT(@@hostname, ':', @@port, ':', @@server_id), @@global.read_only IN ('0', 'OFF')";
-    const RAISE: &'static [&'static str] = &[
+    const RAISE_SID: &'static [&'static str] = &[
         "INSERT INTO brokerd_session (sid, client, client_id, epoch, node) VALUES \
          ({now} * 1000, UNHEX(REPEAT('00', 32)), '', 0, '')",
         "DELETE FROM brokerd_session WHERE client = UNHEX(REPEAT('00', 32))",
     ];
-    const LACKS: &'static str = "SELECT CONCAT('innodb_flush_log_at_trx_commit is ', @@innodb_flush_log_at_trx_commit) \
+    const UNSAFE_SETTINGS: &'static str = "SELECT CONCAT('innodb_flush_log_at_trx_commit is ', @@innodb_flush_log_at_trx_commit) \
                                  FROM DUAL WHERE @@innodb_flush_log_at_trx_commit <> 1 UNION ALL \
                                  SELECT CONCAT('sync_binlog is ', @@sync_binlog) FROM DUAL \
                                  WHERE @@log_bin AND @@sync_binlog <> 1";
@@ -158,11 +158,11 @@ impl Server for Mysql {
         let opened = self.open(options).await;
         match (attempt, &opened) {
             (Some(attempt), Err(error)) if let Some(pause) = tunnel::max_pause(error) => {
-                attempt.fail(&link::cause(error), Some(pause));
+                attempt.fail(&link::error_text(error), Some(pause));
             }
             (Some(attempt), _) => attempt.succeed(),
             (None, _) => {}
         }
-        opened.map(MysqlLink).map_err(|error| link::fault(&error))
+        opened.map(MysqlLink).map_err(|error| link::to_fault(&error))
     }
 }

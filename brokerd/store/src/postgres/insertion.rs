@@ -11,7 +11,7 @@ use tokio_postgres::error::{Severity, SqlState};
 use tokio_postgres::types::{Format, IsNull, ToSql, Type, to_sql_checked};
 use tokio_postgres::{Client, Config, Error, NoTls, SimpleQueryMessage};
 
-use super::link::fault;
+use super::link::to_fault;
 use crate::sql::server::Fault;
 
 pub struct Login<'a> {
@@ -76,7 +76,7 @@ impl Insertion {
         let checked = if answers.iter().any(is_on) {
             Err(NotInserted::Misconfigured("the database is read-only: use the address of the primary server".into()))
         } else {
-            self.try_statement().await.map_err(NotInserted::of_the_statement)
+            self.try_statement().await.map_err(NotInserted::in_statement)
         };
         let rolled_back = self.client.batch_execute("ROLLBACK").await;
         checked.and(rolled_back.map_err(NotInserted::from))
@@ -128,7 +128,7 @@ impl Insertion {
 }
 
 impl NotInserted {
-    fn of_the_statement(mut self) -> Self {
+    fn in_statement(mut self) -> Self {
         if let Self::Refused(why) | Self::Denied(why) | Self::Misconfigured(why) = &mut self {
             why.insert_str(0, "the statement: ");
         }
@@ -136,7 +136,7 @@ impl NotInserted {
     }
 
     /// The classes are those of PostgreSQL's appendix A. Unknown codes are temporary, because poolers have their own.
-    fn of_code(code: &str, message: &str, is_fatal: bool) -> Self {
+    fn from_code(code: &str, message: &str, is_fatal: bool) -> Self {
         let why = format!("{message} ({code})");
         let is_of = |classes: &[&str]| classes.iter().any(|class| code.starts_with(class));
         match code {
@@ -154,9 +154,9 @@ impl From<Error> for NotInserted {
     fn from(error: Error) -> Self {
         if let Some(said) = error.as_db_error() {
             let is_fatal = said.parsed_severity() != Some(Severity::Error);
-            return Self::of_code(said.code().code(), said.message(), is_fatal);
+            return Self::from_code(said.code().code(), said.message(), is_fatal);
         }
-        match fault(&error) {
+        match to_fault(&error) {
             Fault::Failed(why) => Self::Misconfigured(why),
             Fault::Refused(why) | Fault::Lost(why) | Fault::Late(why) | Fault::Deadlock(why) => Self::Lost(why),
             Fault::Fenced(_) => Self::Lost(error.to_string()), // only statements of the store cause it

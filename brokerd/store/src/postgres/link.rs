@@ -9,7 +9,7 @@ use hashbrown::HashMap;
 use tokio_postgres::types::Type;
 use tokio_postgres::{Client, Error};
 
-use super::words::{self, Parameter, Words};
+use super::dialect::{self, Parameter, Rendered};
 use crate::sql::server::{Fault, Link};
 use crate::sql::statement::{Reply, Row, Statement, Value};
 
@@ -38,7 +38,7 @@ impl PostgresLink {
         Self { client, prepared: HashMap::default() }
     }
 
-    pub(super) async fn begin(&self, settings: &str) -> Result<(), Error> {
+    pub(super) async fn init_session(&self, settings: &str) -> Result<(), Error> {
         self.client.batch_execute(settings).await
     }
 
@@ -59,12 +59,14 @@ impl Link for PostgresLink {
     async fn run(&mut self, statements: &[Statement]) -> Result<Vec<Reply>, Fault> {
         let mut ready = Vec::with_capacity(statements.len());
         for (at, statement) in statements.iter().enumerate() {
-            for words in words::of(statement) {
-                ready.push((at, self.prepare(&words.text).await.map_err(|error| fault(&error))?, words));
+            for words in dialect::render(statement) {
+                ready.push((at, self.prepare(&words.text).await.map_err(|error| to_fault(&error))?, words));
             }
         }
-        let asked = ready.iter().map(|(_, prepared, words)| Asking::Yet(Box::pin(ask(&self.client, prepared, words))));
-        let answers = InOrder(asked.collect()).await.map_err(|error| fault(&error))?;
+        let asked = ready
+            .iter()
+            .map(|(_, prepared, words)| Pipelined::Pending(Box::pin(execute(&self.client, prepared, words))));
+        let answers = Pipeline(asked.collect()).await.map_err(|error| to_fault(&error))?;
         let mut replies = vec![Reply::default(); statements.len()];
         for ((at, ..), answer) in ready.iter().zip(answers) {
             if let Some(reply) = replies.get_mut(*at) {
@@ -74,22 +76,22 @@ impl Link for PostgresLink {
         Ok(replies)
     }
 
-    fn is_gone(&self) -> bool {
+    fn is_closed(&self) -> bool {
         self.client.is_closed()
     }
 }
 
-async fn ask(client: &Client, prepared: &tokio_postgres::Statement, words: &Words) -> Result<Reply, Error> {
+async fn execute(client: &Client, prepared: &tokio_postgres::Statement, words: &Rendered) -> Result<Reply, Error> {
     let parameters: Vec<_> = words.parameters.iter().map(Parameter::as_sql).collect();
     if prepared.columns().is_empty() {
         return Ok(Reply { rows: Vec::new(), changed: client.execute(prepared, &parameters).await? });
     }
     let rows = client.query(prepared, &parameters).await?;
-    let rows = rows.iter().map(row).collect::<Result<_, _>>()?;
+    let rows = rows.iter().map(convert_row).collect::<Result<_, _>>()?;
     Ok(Reply { rows, changed: 0 })
 }
 
-fn row(row: &tokio_postgres::Row) -> Result<Row, Error> {
+fn convert_row(row: &tokio_postgres::Row) -> Result<Row, Error> {
     let value = |(at, column): (usize, &tokio_postgres::Column)| {
         let int = |value: Option<i64>| value.map_or(Value::Null, Value::Int);
         Ok(match *column.type_() {
@@ -105,14 +107,14 @@ fn row(row: &tokio_postgres::Row) -> Result<Row, Error> {
 
 /// Classes of error codes (PostgreSQL's appendix A) that blame the data of this change: invalid values, violated
 /// constraints, or too much data. Only such changes are rejected permanently.
-const OF_THE_DATA: [&str; 3] = ["22", "23", "54"];
+const DATA_CLASSES: [&str; 3] = ["22", "23", "54"];
 
 /// Classes that need a change of the configuration: missing features, a pooler in the wrong mode, the user, the
 /// database, the schema, or the permissions. A starting node fails with them, but a running node retries.
-const OF_THE_SETTINGS: [&str; 6] = ["0A", "26", "28", "3D", "3F", "42"];
+const CONFIG_CLASSES: [&str; 6] = ["0A", "26", "28", "3D", "3F", "42"];
 
 /// Unknown codes are temporary, because poolers have their own and reuse others.
-pub(super) fn fault(error: &Error) -> Fault {
+pub(super) fn to_fault(error: &Error) -> Fault {
     let Some(said) = error.as_db_error() else {
         let source = std::error::Error::source(error);
         let cause = source.map(|cause| format!(": {cause}")).unwrap_or_default();
@@ -121,17 +123,17 @@ pub(super) fn fault(error: &Error) -> Fault {
         let is_of_the_line = error.is_closed() || source.is_none_or(|source| source.is::<std::io::Error>());
         return if is_of_the_line { Fault::Lost(text) } else { Fault::Failed(text) };
     };
-    judge(said.code().code(), said.message())
+    classify(said.code().code(), said.message())
 }
 
-fn judge(code: &str, message: &str) -> Fault {
+fn classify(code: &str, message: &str) -> Fault {
     // The pooler has switched connections, so prepared statements are missing or exist twice.
     let cure = if matches!(code, "26000" | "42P05") { ": set the pooler to the mode `session`" } else { "" };
     let text = format!("{message} ({code}){cure}");
     let is_of = |classes: &[&str]| classes.iter().any(|class| code.starts_with(class));
     match code {
-        _ if is_of(&OF_THE_DATA) => Fault::Refused(text),
-        _ if is_of(&OF_THE_SETTINGS) => Fault::Failed(text),
+        _ if is_of(&DATA_CLASSES) => Fault::Refused(text),
+        _ if is_of(&CONFIG_CLASSES) => Fault::Failed(text),
         // The connection broke, or the server is read-only, stopping or starting.
         _ if is_of(&["08", "25006", "57P"]) => Fault::Lost(text),
         "40P01" => Fault::Deadlock(text),
@@ -139,23 +141,23 @@ fn judge(code: &str, message: &str) -> Fault {
     }
 }
 
-enum Asking<'a> {
-    Yet(Pin<Box<dyn Future<Output = Result<Reply, Error>> + Send + 'a>>),
+enum Pipelined<'a> {
+    Pending(Pin<Box<dyn Future<Output = Result<Reply, Error>> + Send + 'a>>),
     Done(Option<Reply>),
 }
 
 /// Sends all statements in order when first polled. Returns after the last answer or the first error.
-struct InOrder<'a>(Vec<Asking<'a>>);
+struct Pipeline<'a>(Vec<Pipelined<'a>>);
 
-impl Future for InOrder<'_> {
+impl Future for Pipeline<'_> {
     type Output = Result<Vec<Reply>, Error>;
 
     fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Self::Output> {
         let mut is_pending = false;
         for asking in &mut self.0 {
-            let Asking::Yet(future) = asking else { continue };
+            let Pipelined::Pending(future) = asking else { continue };
             match future.as_mut().poll(context) {
-                Poll::Ready(Ok(reply)) => *asking = Asking::Done(Some(reply)),
+                Poll::Ready(Ok(reply)) => *asking = Pipelined::Done(Some(reply)),
                 Poll::Ready(Err(error)) => return Poll::Ready(Err(error)),
                 Poll::Pending => is_pending = true,
             }
@@ -163,9 +165,9 @@ impl Future for InOrder<'_> {
         if is_pending {
             return Poll::Pending;
         }
-        let taken = |asking: &mut Asking<'_>| match asking {
-            Asking::Done(reply) => reply.take().unwrap_or_default(),
-            Asking::Yet(_) => Reply::default(),
+        let taken = |asking: &mut Pipelined<'_>| match asking {
+            Pipelined::Done(reply) => reply.take().unwrap_or_default(),
+            Pipelined::Pending(_) => Reply::default(),
         };
         Poll::Ready(Ok(self.0.iter_mut().map(taken).collect()))
     }
@@ -176,18 +178,18 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_codes_of_the_data_refuse_a_change() {
+    fn only_data_errors_refuse_a_change() {
         for code in ["22001", "23514", "54000"] {
-            assert!(matches!(judge(code, ""), Fault::Refused(_)), "{code}");
+            assert!(matches!(classify(code, ""), Fault::Refused(_)), "{code}");
         }
         for code in ["XX000", "08P01", "53300", "40001", "57014", "57P03", "25006", "58000", "P0001", "ZZZZZ"] {
             assert!(
-                matches!(judge(code, ""), Fault::Late(_) | Fault::Lost(_) | Fault::Deadlock(_)),
+                matches!(classify(code, ""), Fault::Late(_) | Fault::Lost(_) | Fault::Deadlock(_)),
                 "{code} passes, at a start too"
             );
         }
         for code in ["28P01", "3D000", "42501"] {
-            assert!(matches!(judge(code, ""), Fault::Failed(_)), "{code} ends a start");
+            assert!(matches!(classify(code, ""), Fault::Failed(_)), "{code} ends a start");
         }
     }
 }

@@ -31,7 +31,7 @@ pub(crate) struct Server {
     query: String,
 }
 
-struct Open {
+struct LookupConn {
     client: Client,
     query: String,
     /// The type of each parameter, where the server cannot infer it.
@@ -40,7 +40,7 @@ struct Open {
     /// Where to cancel a query.
     peer: Address,
     meter: Meter,
-    is_waiting: bool,
+    is_running: bool,
     /// The connection's I/O task. Dropping it ends the task, even if the server is silent.
     _driver: JoinSet<()>,
 }
@@ -90,29 +90,30 @@ impl Connect for Server {
             client
         };
         let query = self.query.clone();
-        let mut open = Open { client, query, types: Vec::new(), tls, peer, meter, is_waiting: true, _driver: driver };
+        let mut open =
+            LookupConn { client, query, types: Vec::new(), tls, peer, meter, is_running: true, _driver: driver };
         let prepared = open.prepare().await;
-        open.is_waiting = false;
+        open.is_running = false;
         prepared?;
         Ok(Box::new(open))
     }
 }
 
 #[async_trait]
-impl Connection for Open {
+impl Connection for LookupConn {
     async fn run(&mut self, values: &[Option<String>]) -> Result<Rows, LookupError> {
-        self.is_waiting = true;
+        self.is_running = true;
         let rows = self.meter.limit(self.query(values)).await;
-        self.is_waiting = rows == Err(LookupError::TooLarge);
+        self.is_running = rows == Err(LookupError::TooLarge);
         rows
     }
 }
 
 /// The server does not notice a closed connection while a query runs or waits for a lock. Abandoned queries would use up
 /// its connections.
-impl Drop for Open {
+impl Drop for LookupConn {
     fn drop(&mut self) {
-        let Some(runtime) = Handle::try_current().ok().filter(|_| self.is_waiting) else { return };
+        let Some(runtime) = Handle::try_current().ok().filter(|_| self.is_running) else { return };
         let (token, tls, peer) = (self.client.cancel_token(), self.tls.take(), self.peer.clone());
         runtime.spawn(tokio::time::timeout(CANCEL_TIMEOUT, async move {
             let stream = Meter::default().wrap(peer.connect().await.ok()?.0);
@@ -124,7 +125,7 @@ impl Drop for Open {
     }
 }
 
-impl Open {
+impl LookupConn {
     /// Finds the types of the parameters. It also teaches the driver the operator's own types, such as enums, because the
     /// driver cannot ask for them in the middle of an answer.
     async fn prepare(&mut self) -> Result<(), Error> {

@@ -3,11 +3,11 @@
 //! The documentation of PgBouncer (pgbouncer.org) describes the limits of a pooler. See `ignore_startup_parameters` in
 //! `config` for the accepted startup parameters. `features` lists what a session loses without its own connection.
 
+mod dialect;
 mod insertion;
 mod link;
 pub(crate) mod lookup;
 mod tls;
-mod words;
 
 use std::path::Path;
 use std::sync::Arc;
@@ -58,7 +58,7 @@ pub(crate) struct Postgres {
     /// Replaces the password in `config`.
     password: Password,
     tls: Option<Connector>,
-    session: String,
+    init_sql: String,
 }
 
 impl std::fmt::Debug for Postgres {
@@ -94,7 +94,7 @@ impl Postgres {
             Tls::Verified(authorities) => Some(Connector::new(authorities)?),
         };
         config.ssl_mode(if tls.is_some() { SslMode::Require } else { SslMode::Disable });
-        Ok(Self { config, password: Password::new(None, None), tls, session })
+        Ok(Self { config, password: Password::new(None, None), tls, init_sql: session })
     }
 }
 
@@ -102,15 +102,15 @@ impl Postgres {
 impl Server for Postgres {
     type Link = PostgresLink;
     const NAME: &'static str = "postgres";
-    const WHO: &'static str = "SELECT (extract(epoch FROM pg_postmaster_start_time()) * 1000000)::bigint, \
+    const IDENTIFY: &'static str = "SELECT (extract(epoch FROM pg_postmaster_start_time()) * 1000000)::bigint, \
                                (current_setting('transaction_read_only') = 'off')::int";
-    const RAISE: &'static [&'static str] = &[
+    const RAISE_SID: &'static [&'static str] = &[
         "SELECT pg_advisory_xact_lock(7093864114)",
         "SELECT CASE WHEN has_sequence_privilege(number, 'UPDATE') THEN \
          setval(number, GREATEST(nextval(number), (extract(epoch FROM clock_timestamp()) * 1000000)::bigint)) END \
          FROM (SELECT pg_get_serial_sequence('brokerd_session', 'sid')::regclass AS number) sequence",
     ];
-    const LACKS: &'static str = "SELECT convert_to(name || ' is ' || setting, 'UTF8') FROM pg_settings \
+    const UNSAFE_SETTINGS: &'static str = "SELECT convert_to(name || ' is ' || setting, 'UTF8') FROM pg_settings \
                                  WHERE name IN ('fsync', 'full_page_writes', 'synchronous_commit') AND setting = 'off'";
     // The lock lasts for a transaction, because a pooler may share the connection.
     const LOCK: &'static [&'static str] = &["BEGIN", "SELECT pg_advisory_xact_lock(7093864113)"];
@@ -137,7 +137,7 @@ impl Server for Postgres {
     ];
 
     async fn connect(&self) -> Result<PostgresLink, Fault> {
-        let failed = |error| link::fault(&error);
+        let failed = |error| link::to_fault(&error);
         let mut config = self.config.clone();
         if let Some(password) = self.password.current() {
             config.password(password);
@@ -152,7 +152,7 @@ impl Server for Postgres {
                 PostgresLink::new(client, connection)
             }
         };
-        link.begin(&self.session).await.map_err(failed)?;
+        link.init_session(&self.init_sql).await.map_err(failed)?;
         Ok(link)
     }
 }

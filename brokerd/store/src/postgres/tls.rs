@@ -18,7 +18,7 @@ pub(super) struct Connector(Arc<ClientConfig>);
 
 impl Connector {
     pub(super) fn new(authorities: &Path) -> Result<Self, String> {
-        stream::trust(authorities).map(Self)
+        stream::client_config(authorities).map(Self)
     }
 
     pub(super) fn handshake(&self, host: &str) -> Handshake {

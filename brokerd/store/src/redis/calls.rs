@@ -16,7 +16,7 @@ use crate::record::Sid;
 /// and is then a separate call.
 const MAX_OPS: usize = 512;
 /// Larger batches are always divided. The server accepts about a million arguments, and a change takes three.
-const MAX_WHOLE: usize = 250_000;
+const MAX_ATOMIC: usize = 250_000;
 const MAX_BYTES: usize = 1 << 20;
 /// Up to this size, the entries of a range are listed individually. This also removes flight records without an entry.
 const SHORT_RANGE: u64 = 64;
@@ -38,12 +38,12 @@ impl Part<'_> {
 pub(super) struct Call<'a> {
     parts: Vec<Part<'a>>,
     bodies: Vec<(MessageId, &'a SharedMessage)>,
-    named: HashSet<MessageId, RandomState>,
+    body_ids: HashSet<MessageId, RandomState>,
     ops: usize,
     bytes: usize,
 }
 
-pub(super) fn of<'a>(batches: &[&'a [Op]]) -> Vec<Call<'a>> {
+pub(super) fn split_batches<'a>(batches: &[&'a [Op]]) -> Vec<Call<'a>> {
     let mut calls: Vec<Call<'a>> = Vec::new();
     for (batch, ops) in batches.iter().enumerate() {
         let mut bodies: HashMap<MessageId, &SharedMessage, RandomState> = HashMap::default();
@@ -63,7 +63,7 @@ pub(super) fn of<'a>(batches: &[&'a [Op]]) -> Vec<Call<'a>> {
         }
         // Store a received PUBLISH together with its entries in all queues. If the batch is too large, store it after
         // them. A publisher that loses its connection in between sends the message again, and nothing is lost.
-        let is_whole = ops.len() <= MAX_WHOLE && parts.iter().any(Part::has_received);
+        let is_whole = ops.len() <= MAX_ATOMIC && parts.iter().any(Part::has_received);
         parts.sort_by_key(Part::has_received);
         for (place, part) in parts.into_iter().enumerate() {
             let more = if is_whole { ops.len() } else { part.ops.len() };
@@ -87,8 +87,8 @@ impl<'a> Call<'a> {
     fn add(&mut self, part: Part<'a>, bodies: &HashMap<MessageId, &'a SharedMessage, RandomState>) {
         for op in &part.ops {
             self.bytes += op.size();
-            let Some(id) = names(op) else { continue };
-            if let Some(message) = bodies.get(&id).filter(|_| self.named.insert(id)) {
+            let Some(id) = shared_body_id(op) else { continue };
+            if let Some(message) = bodies.get(&id).filter(|_| self.body_ids.insert(id)) {
                 self.bytes += message.heap_size();
                 self.bodies.push((id, message));
             }
@@ -136,20 +136,20 @@ impl<'a> Call<'a> {
                 Some((sid, epoch)) => command.arg(rows::sid(sid)).arg(rows::epoch(epoch)),
                 None => command.arg("").arg(""),
             };
-            command.arg(part.ops.iter().map(|op| steps(op)).sum::<usize>());
-            part.ops.iter().for_each(|op| write(op, command, &mut scratch));
+            command.arg(part.ops.iter().map(|op| step_count(op)).sum::<usize>());
+            part.ops.iter().for_each(|op| write_op(op, command, &mut scratch));
         }
     }
 }
 
-fn names(op: &Op) -> Option<MessageId> {
+fn shared_body_id(op: &Op) -> Option<MessageId> {
     match op {
         Op::Enqueue { entry: Entry { body: Body::Shared(id, _), .. }, .. } => Some(*id),
         _ => None,
     }
 }
 
-fn steps(op: &Op) -> usize {
+fn step_count(op: &Op) -> usize {
     match op {
         Op::AckRange { first, last, .. } if is_short(*first, *last) => (*first..=*last).count(),
         _ => 1,
@@ -161,7 +161,7 @@ const fn is_short(first: u64, last: u64) -> bool {
 }
 
 /// Writes each change as a letter and two values: see `lua/apply.lua`.
-fn write(op: &Op, command: &mut Cmd, scratch: &mut Vec<u8>) {
+fn write_op(op: &Op, command: &mut Cmd, scratch: &mut Vec<u8>) {
     scratch.clear();
     let mut put = |letter: &str, a: &[u8], b: &[u8]| {
         command.arg(letter).arg(a).arg(b);
@@ -219,7 +219,7 @@ mod tests {
     }
 
     fn sizes(batches: &[&[Op]]) -> Vec<usize> {
-        of(batches).iter().map(|call| call.ops).collect()
+        split_batches(batches).iter().map(|call| call.ops).collect()
     }
 
     #[test]
@@ -231,8 +231,8 @@ mod tests {
         assert_eq!(sizes(&[&many[..100], &received, &many[..100]]), [100, 601, 100]);
         let few = [received[0].clone(), received[1].clone()];
         assert_eq!(sizes(&[&many[..511], &few]), [511, 2], "nor between two calls");
-        let more: Vec<Op> = received.iter().cloned().chain((0..MAX_WHOLE as u64).map(enqueue)).collect();
-        let divided = of(&[&more]);
+        let more: Vec<Op> = received.iter().cloned().chain((0..MAX_ATOMIC as u64).map(enqueue)).collect();
+        let divided = split_batches(&[&more]);
         assert!(
             divided.len() > 1 && divided.last().unwrap().parts.last().unwrap().has_received(),
             "too much: it comes last"

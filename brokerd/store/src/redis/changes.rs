@@ -6,7 +6,7 @@ use std::sync::atomic::Ordering::Relaxed;
 use redis::{Cmd, Value};
 
 use super::calls::{self, Call};
-use super::link::{Open, Refusal};
+use super::link::{Conn, Refusal};
 use super::scripts::Script;
 use super::{Process, Server, rows};
 use crate::backend::Expired;
@@ -15,15 +15,15 @@ use crate::op::{Op, Outcome};
 use crate::record::UnixMillis;
 
 /// Entries of ended sessions that one call removes.
-const SWEEP: usize = 500;
+const SWEEP_LIMIT: usize = 500;
 /// Sessions that one round trip fences.
-const FENCE: usize = 500;
+const FENCE_PAGE: usize = 500;
 /// Sessions and entries that one call checks.
-const EXPIRE: usize = 500;
+const EXPIRE_LIMIT: usize = 500;
 
 impl Server {
     /// Creates a numbered call of a script that writes.
-    pub(super) fn numbered(&self, open: &Open, script: Script) -> Cmd {
+    pub(super) fn numbered_call(&self, open: &Conn, script: Script) -> Cmd {
         let number = self.calls.fetch_add(1, Relaxed) + 1;
         let mut command = open.call(script, &self.prefix);
         match self.process.get() {
@@ -35,27 +35,27 @@ impl Server {
 
     pub(super) async fn apply_all(&self, batches: &[&[Op]]) -> Result<Vec<Outcome>, StoreError> {
         let mut outcomes = vec![Outcome::default(); batches.len()];
-        let mut calls = calls::of(batches);
+        let mut calls = calls::split_batches(batches);
         let open = self.writer().await?;
         let answers = self.send(&open, Script::Apply, &calls).await?;
         let done = answers.iter().position(|answer| matches!(answer, Err(Refusal::Full(_)))).unwrap_or(calls.len());
-        self.note(&calls[..done], answers, &mut outcomes)?;
+        self.record_outcomes(&calls[..done], answers, &mut outcomes)?;
         if done < calls.len() {
             self.is_full.store(true, Relaxed);
             // Repeat all later calls too, although some may have succeeded, to keep the order of the batches.
             for call in &mut calls[done..] {
                 call.drop_additions().into_iter().for_each(|batch| outcomes[batch].is_full = true);
             }
-            let answers = self.send(&open, Script::Lessen, &calls[done..]).await?;
-            self.note(&calls[done..], answers, &mut outcomes)?;
+            let answers = self.send(&open, Script::ApplyWhenFull, &calls[done..]).await?;
+            self.record_outcomes(&calls[done..], answers, &mut outcomes)?;
         } else if self.is_full.load(Relaxed) {
-            self.look_for_room(&open, &calls).await?;
+            self.check_memory(&open, &calls).await?;
         }
         if !calls.is_empty() {
-            self.note_answer();
+            self.mark_answered();
         }
         if batches.iter().flat_map(|ops| ops.iter()).any(|op| matches!(op, Op::DropSession { .. })) {
-            self.is_untidy.store(true, Relaxed);
+            self.needs_sweep.store(true, Relaxed);
         }
         for outcome in &mut outcomes {
             outcome.fenced.sort_unstable();
@@ -67,13 +67,13 @@ impl Server {
     /// Makes one round trip. Without calls, this still shows whether the server accepts changes.
     async fn send(
         &self,
-        open: &Open,
+        open: &Conn,
         script: Script,
         calls: &[Call<'_>],
     ) -> Result<Vec<Result<Value, Refusal>>, StoreError> {
         let mut pipeline = redis::pipe();
         for call in calls {
-            let mut command = self.numbered(open, script);
+            let mut command = self.numbered_call(open, script);
             call.write(&mut command);
             pipeline.add_command(command);
         }
@@ -82,18 +82,18 @@ impl Server {
         let mut answers = self.changes.run(open, &mut pipeline).await?;
         let shared = answers.pop().unwrap_or(Ok(Value::Nil))?;
         answers.pop().transpose()?;
-        self.shared.store(self.changes.read(shared)?, Relaxed);
+        self.shared_messages.store(self.changes.parse(shared)?, Relaxed);
         Ok(answers)
     }
 
-    fn note(
+    fn record_outcomes(
         &self,
         calls: &[Call<'_>],
         answers: Vec<Result<Value, Refusal>>,
         outcomes: &mut [Outcome],
     ) -> Result<(), StoreError> {
         for (call, answer) in calls.iter().zip(answers) {
-            let refused: Vec<i64> = self.changes.read(answer?)?;
+            let refused: Vec<i64> = self.changes.parse(answer?)?;
             for place in refused {
                 let part = usize::try_from(place.unsigned_abs()).ok().and_then(|at| call.part(at));
                 match part {
@@ -108,12 +108,12 @@ impl Server {
 
     /// Asks the server whether it has memory again. While the store is full, callers submit no additions that would
     /// show it.
-    async fn look_for_room(&self, open: &Open, calls: &[Call<'_>]) -> Result<(), StoreError> {
+    async fn check_memory(&self, open: &Conn, calls: &[Call<'_>]) -> Result<(), StoreError> {
         let has_room = calls.iter().any(Call::grows) || {
             let mut info = redis::cmd("INFO");
             info.arg("memory");
-            let text: String = self.changes.one(open, info).await?;
-            let value = |name| super::promises::number(&text, name);
+            let text: String = self.changes.query(open, info).await?;
+            let value = |name| super::guarantees::info_number(&text, name);
             let (used, most) = (value("used_memory"), value("maxmemory"));
             most.is_none_or(|most| most == 0 || used.is_some_and(|used| used < most))
         };
@@ -128,15 +128,15 @@ impl Server {
         let open = self.writer().await?;
         let mut begin = open.call(Script::Begin, &self.prefix);
         begin.arg(node).arg(&self.writer);
-        let since: String = self.changes.one(&open, begin).await?;
+        let since: String = self.changes.query(&open, begin).await?;
         let writer = since + &self.writer;
         let _ = self.process.set(Process { node: node.into(), writer }); // the value never changes
         let mut after = None;
         loop {
-            let page = self.session_page(&self.reader_behind(open.clone()), after, FENCE, false).await?;
+            let page = self.session_page(&self.reader_on_writer(open.clone()), after, FENCE_PAGE, false).await?;
             let mut pipeline = redis::pipe();
             for head in page.items.iter().filter(|head| *head.node == *node) {
-                let mut command = self.numbered(&open, Script::Claim);
+                let mut command = self.numbered_call(&open, Script::Claim);
                 command.arg(&*head.client_id).arg(rows::epoch(head.epoch + 1)).arg(node).arg(0).arg("");
                 pipeline.add_command(command);
             }
@@ -155,16 +155,16 @@ impl Server {
     pub(super) async fn expire_some(&self, now: UnixMillis, limit: usize) -> Result<Expired, StoreError> {
         let open = self.writer().await?;
         let mut command = open.call(Script::Expire, &self.prefix);
-        command.arg(now).arg(limit.clamp(1, EXPIRE));
+        command.arg(now).arg(limit.clamp(1, EXPIRE_LIMIT));
         type Answer = (Vec<(Vec<u8>, String)>, Vec<(Vec<u8>, Vec<u8>)>, u8);
-        let (ended, gone, is_round): Answer = self.changes.one(&open, command).await?;
+        let (ended, gone, is_round): Answer = self.changes.query(&open, command).await?;
         if !ended.is_empty() {
-            self.is_untidy.store(true, Relaxed);
+            self.needs_sweep.store(true, Relaxed);
         }
         let entry =
             |(sid, seq): (Vec<u8>, Vec<u8>)| Some((rows::read_sid(&sid)?, u64::from_be_bytes(seq.try_into().ok()?)));
         if is_round != 0 {
-            self.is_untidy.store(true, Relaxed); // a dead node may have left rows
+            self.needs_sweep.store(true, Relaxed); // a dead node may have left rows
         }
         Ok(Expired {
             sessions: ended.into_iter().filter_map(|(sid, id)| Some((rows::read_sid(&sid)?, id.into()))).collect(),
@@ -175,15 +175,15 @@ impl Server {
 
     /// Removes some rows of ended sessions. Returns whether more are left.
     pub(super) async fn sweep(&self) -> Result<bool, StoreError> {
-        if !self.is_untidy.load(Relaxed) {
+        if !self.needs_sweep.load(Relaxed) {
             return Ok(false);
         }
         let open = self.writer().await?;
         let mut command = open.call(Script::Sweep, &self.prefix);
-        command.arg(SWEEP);
-        let (more, shared): (u8, u64) = self.changes.one(&open, command).await?;
-        self.shared.store(shared, Relaxed);
-        self.is_untidy.store(more != 0, Relaxed);
+        command.arg(SWEEP_LIMIT);
+        let (more, shared): (u8, u64) = self.changes.query(&open, command).await?;
+        self.shared_messages.store(shared, Relaxed);
+        self.needs_sweep.store(more != 0, Relaxed);
         Ok(more != 0)
     }
 

@@ -13,7 +13,7 @@ use crate::backend::{Claim, Claimed, SessionHead};
 use crate::error::StoreError;
 use crate::record::Sid;
 
-type Granted = Result<Sid, StoreError>;
+type ClaimResult = Result<Sid, StoreError>;
 
 impl Server {
     /// Returns a result for each claim, or an error if the server answered none.
@@ -24,25 +24,25 @@ impl Server {
         let open = self.writer().await?;
         let mut pipeline = redis::pipe();
         for claim in claims {
-            let mut command = self.numbered(&open, Script::Claim);
+            let mut command = self.numbered_call(&open, Script::Claim);
             command.arg(&*claim.client_id).arg(rows::epoch(claim.epoch)).arg(&*claim.node);
             command.arg(u8::from(claim.is_clean)).arg(claim.held.map(rows::epoch).unwrap_or_default());
             pipeline.add_command(command);
         }
         let answers = self.changes.run(&open, &mut pipeline).await?;
         if claims.iter().any(|claim| claim.is_clean) {
-            self.is_untidy.store(true, Relaxed);
+            self.needs_sweep.store(true, Relaxed);
         }
-        let granted: Vec<Granted> = answers.into_iter().map(|answer| self.granted(answer)).collect();
+        let granted: Vec<ClaimResult> = answers.into_iter().map(|answer| self.parse_claim(answer)).collect();
         if let Some(Err(error @ StoreError::Unavailable(_))) = granted.iter().find(|one| is_unavailable(one)) {
             return Err(error.clone());
         }
-        self.note_answer();
+        self.mark_answered();
         // Only this node may change the sessions now. Read on the same connection, because another server may not have
         // the claims yet.
         let sids: Vec<Sid> = granted.iter().filter_map(|one| one.as_ref().ok()).copied().collect();
         let heads =
-            if sids.is_empty() { Vec::new() } else { self.heads(&self.reader_behind(open), &sids, true).await? };
+            if sids.is_empty() { Vec::new() } else { self.heads(&self.reader_on_writer(open), &sids, true).await? };
         let mut heads: HashMap<Sid, SessionHead, RandomState> =
             heads.into_iter().map(|head| (head.sid, head)).collect();
         let mut claimed = |sid: Sid, claim: &Claim| match heads.remove(&sid) {
@@ -52,8 +52,8 @@ impl Server {
         Ok(granted.into_iter().zip(claims).map(|(sid, claim)| claimed(sid?, claim)).collect())
     }
 
-    fn granted(&self, answer: Result<Value, Refusal>) -> Granted {
-        let (is_granted, answer): (u8, Vec<u8>) = self.changes.read(answer?)?;
+    fn parse_claim(&self, answer: Result<Value, Refusal>) -> ClaimResult {
+        let (is_granted, answer): (u8, Vec<u8>) = self.changes.parse(answer?)?;
         if is_granted == 0 {
             let stored = std::str::from_utf8(&answer).ok().and_then(|text| text.parse().ok());
             return Err(StoreError::Fenced { stored: stored.unwrap_or(u64::MAX) });
@@ -62,6 +62,6 @@ impl Server {
     }
 }
 
-const fn is_unavailable(granted: &Granted) -> bool {
+const fn is_unavailable(granted: &ClaimResult) -> bool {
     matches!(granted, Err(StoreError::Unavailable(_)))
 }

@@ -19,7 +19,7 @@ use tokio::sync::Mutex;
 use tokio::task::JoinSet;
 
 use super::scripts::Script;
-use super::{RedisSettings, promises};
+use super::{RedisSettings, guarantees};
 use crate::error::StoreError;
 use crate::metered::Meter;
 use crate::password::Password;
@@ -39,8 +39,8 @@ pub(super) struct Link {
     password: Password,
     database: u32,
     timeout: Duration,
-    open: Mutex<Option<Open>>,
-    opened: AtomicU64,
+    current: Mutex<Option<Conn>>,
+    connect_count: AtomicU64,
 }
 
 impl std::fmt::Debug for Link {
@@ -51,7 +51,7 @@ impl std::fmt::Debug for Link {
 
 /// A connection to a server that has loaded the scripts.
 #[derive(Clone, Debug)]
-pub(super) struct Open {
+pub(super) struct Conn {
     connection: MultiplexedConnection,
     _driver: Driver,
     /// The digests of the scripts, in the order of [`Script::ALL`].
@@ -59,10 +59,10 @@ pub(super) struct Open {
     /// Counts the connections of a link, starting at 1.
     pub(super) number: u64,
     /// Identifies the server process, which changes with a restart.
-    pub(super) server: Arc<str>,
+    pub(super) run_id: Arc<str>,
 }
 
-impl Open {
+impl Conn {
     /// Creates a call of a script. The script's own arguments must follow.
     pub(super) fn call(&self, script: Script, prefix: &str) -> Cmd {
         let mut call = redis::cmd("EVALSHA");
@@ -112,13 +112,13 @@ impl Link {
             password: Password::new(settings.password.as_deref(), password_file),
             database: settings.database,
             timeout: settings.timeout,
-            open: Mutex::new(None),
-            opened: AtomicU64::new(0),
+            current: Mutex::new(None),
+            connect_count: AtomicU64::new(0),
         })
     }
 
-    pub(super) async fn open(&self) -> Result<Open, StoreError> {
-        let mut open = self.open.lock().await;
+    pub(super) async fn open(&self) -> Result<Conn, StoreError> {
+        let mut open = self.current.lock().await;
         if let Some(open) = &*open {
             return Ok(open.clone());
         }
@@ -131,9 +131,9 @@ impl Link {
     }
 
     /// Opens the first connection. Configuration errors are permanent here.
-    pub(super) async fn first(&self) -> Result<Open, StoreError> {
+    pub(super) async fn connect_first(&self) -> Result<Conn, StoreError> {
         let fresh = self.connect().await?;
-        *self.open.lock().await = Some(fresh.clone());
+        *self.current.lock().await = Some(fresh.clone());
         Ok(fresh)
     }
 
@@ -174,7 +174,7 @@ impl Link {
         })
     }
 
-    async fn connect(&self) -> Result<Open, StoreError> {
+    async fn connect(&self) -> Result<Conn, StoreError> {
         let refused = |why: String| StoreError::Open(self.address.clone(), why);
         let failed = |error: RedisError| match is_refusal(&error) {
             true => refused(error.to_string()),
@@ -182,10 +182,10 @@ impl Link {
         };
         let (mut connection, driver) = self.log_in(None).await.map_err(failed)?;
         let info: String = redis::cmd("INFO").query_async(&mut connection).await.map_err(failed)?;
-        if let Some(why) = promises::useless(&info) {
+        if let Some(why) = guarantees::why_unsupported(&info) {
             return Err(refused(why.into()));
         }
-        if promises::text(&info, "role") == Some("slave") {
+        if guarantees::info_field(&info, "role") == Some("slave") {
             let why = "the server is a replica and accepts no changes: waiting for it to become the primary";
             return Err(StoreError::Unavailable(format!("redis at {}: {why}", self.address)));
         }
@@ -195,10 +195,10 @@ impl Link {
         }
         let digests: Vec<String> = load.query_async(&mut connection).await.map_err(failed)?;
         let (number, server) =
-            (self.opened.fetch_add(1, Relaxed) + 1, promises::text(&info, "run_id").unwrap_or_default());
-        let open = Open { connection, _driver: driver, digests: digests.into(), number, server: server.into() };
+            (self.connect_count.fetch_add(1, Relaxed) + 1, guarantees::info_field(&info, "run_id").unwrap_or_default());
+        let open = Conn { connection, _driver: driver, digests: digests.into(), number, run_id: server.into() };
         let mut ask = open.call(Script::Rights, &self.prefix);
-        ask.arg(Script::called());
+        ask.arg(Script::used_commands());
         let lacks: Vec<String> = ask.query_async(&mut open.connection.clone()).await.map_err(failed)?;
         if !lacks.is_empty() {
             let rights = lacks.iter().map(|name| format!("+{}", name.to_lowercase())).collect::<Vec<_>>().join(" ");
@@ -210,7 +210,7 @@ impl Link {
     /// Sends several commands in one round trip, and returns the result of each.
     pub(super) async fn run(
         &self,
-        open: &Open,
+        open: &Conn,
         pipeline: &mut Pipeline,
     ) -> Result<Vec<Result<Value, Refusal>>, StoreError> {
         let answers: RedisResult<Vec<RedisResult<Value>>> =
@@ -218,7 +218,7 @@ impl Link {
         let answers = match answers {
             Ok(answers) => answers,
             Err(error) => {
-                self.give_up(open).await;
+                self.discard(open).await;
                 return Err(self.unavailable(&error));
             }
         };
@@ -238,28 +238,28 @@ impl Link {
         };
         let answers = answers.into_iter().map(judge).collect();
         if is_doubtful {
-            self.give_up(open).await;
+            self.discard(open).await;
         }
         Ok(answers)
     }
 
     /// Sends several commands in one round trip. Fails if any of them fails.
-    pub(super) async fn ask(&self, open: &Open, pipeline: &mut Pipeline) -> Result<Vec<Value>, StoreError> {
+    pub(super) async fn query_all(&self, open: &Conn, pipeline: &mut Pipeline) -> Result<Vec<Value>, StoreError> {
         let answers = self.run(open, pipeline).await?;
         answers.into_iter().map(|answer| answer.map_err(StoreError::from)).collect()
     }
 
-    pub(super) async fn one<T: FromRedisValue>(&self, open: &Open, command: Cmd) -> Result<T, StoreError> {
-        let mut answers = self.ask(open, redis::pipe().add_command(command)).await?;
-        self.read(answers.pop().unwrap_or(Value::Nil))
+    pub(super) async fn query<T: FromRedisValue>(&self, open: &Conn, command: Cmd) -> Result<T, StoreError> {
+        let mut answers = self.query_all(open, redis::pipe().add_command(command)).await?;
+        self.parse(answers.pop().unwrap_or(Value::Nil))
     }
 
-    pub(super) fn read<T: FromRedisValue>(&self, answer: Value) -> Result<T, StoreError> {
+    pub(super) fn parse<T: FromRedisValue>(&self, answer: Value) -> Result<T, StoreError> {
         redis::from_redis_value(answer).map_err(|error| self.unavailable(&error.into()))
     }
 
-    pub(super) async fn give_up(&self, of: &Open) {
-        let mut open = self.open.lock().await;
+    pub(super) async fn discard(&self, of: &Conn) {
+        let mut open = self.current.lock().await;
         if open.as_ref().is_some_and(|open| open.number == of.number) {
             *open = None;
         }
@@ -272,7 +272,7 @@ impl Link {
 
 /// Whether the server refuses the login or the database. For several commands, the text contains all errors.
 fn is_refusal(error: &RedisError) -> bool {
-    const SAID: [&str; 5] = ["NOAUTH", "NOPERM", "WRONGPASS", "without any password configured", "DB index"];
+    const PATTERNS: [&str; 5] = ["NOAUTH", "NOPERM", "WRONGPASS", "without any password configured", "DB index"];
     let text = error.to_string();
-    error.kind() == ErrorKind::InvalidClientConfig || SAID.iter().any(|said| text.contains(said))
+    error.kind() == ErrorKind::InvalidClientConfig || PATTERNS.iter().any(|said| text.contains(said))
 }

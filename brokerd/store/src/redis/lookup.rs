@@ -12,7 +12,7 @@ use crate::metered::Meter;
 
 pub(crate) struct Server(Link);
 
-struct Open {
+struct LookupConn {
     connection: MultiplexedConnection,
     meter: Meter,
     _driver: Driver,
@@ -42,24 +42,24 @@ impl Connect for Server {
     async fn connect(&self) -> Result<Box<dyn Connection>, ConnectError> {
         let (meter, failed) = (Meter::default(), |error: RedisError| LookupError::Connection(error.to_string()));
         let (connection, driver) = self.0.log_in(Some(&meter)).await.map_err(failed)?;
-        Ok(Box::new(Open { connection, meter, _driver: driver }))
+        Ok(Box::new(LookupConn { connection, meter, _driver: driver }))
     }
 }
 
 #[async_trait]
-impl Connection for Open {
+impl Connection for LookupConn {
     async fn run(&mut self, values: &[Option<String>]) -> Result<Rows, LookupError> {
         self.meter.clone().limit(self.query(values)).await
     }
 }
 
-impl Open {
+impl LookupConn {
     async fn query(&mut self, values: &[Option<String>]) -> Result<Rows, LookupError> {
         let words: Vec<&str> = values.iter().map(|word| word.as_deref().unwrap_or_default()).collect();
         let answer: Value = redis::Cmd::new().arg(&words).query_async(&mut self.connection).await?;
         let cells: Vec<Cell> = match answer {
-            Value::Array(all) => all.into_iter().map(cell).collect(),
-            one => vec![cell(one)],
+            Value::Array(all) => all.into_iter().map(to_cell).collect(),
+            one => vec![to_cell(one)],
         };
         let mut rows = Rows::default();
         match &words[..] {
@@ -78,7 +78,7 @@ impl Open {
     }
 }
 
-fn cell(value: Value) -> Cell {
+fn to_cell(value: Value) -> Cell {
     match value {
         Value::Nil => Cell::Null,
         Value::BulkString(bytes) => Cell::Text(bytes),

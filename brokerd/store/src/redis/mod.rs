@@ -7,10 +7,10 @@
 mod calls;
 mod changes;
 mod claims;
+mod failover;
+mod guarantees;
 mod link;
 pub(crate) mod lookup;
-mod losses;
-mod promises;
 mod read;
 mod reader;
 mod rows;
@@ -80,18 +80,18 @@ struct Server {
     /// Identifies this process at the server. `calls` counts its calls: see `is_late` in `lua/common.lua`.
     writer: String,
     calls: AtomicU64,
-    answered: AtomicU64,
+    last_answered: AtomicU64,
     /// The last connection whose server was checked for lost changes.
-    greeted: AtomicU64,
+    checked_conn: AtomicU64,
     /// The last server whose settings were checked.
-    known: Mutex<Arc<str>>,
+    checked_run_id: Mutex<Arc<str>>,
     /// Set by `fence`.
     process: OnceLock<Process>,
     /// Whether the last change that needed memory was refused.
     is_full: AtomicBool,
     /// Whether ended sessions may have left rows.
-    is_untidy: AtomicBool,
-    shared: AtomicU64,
+    needs_sweep: AtomicBool,
+    shared_messages: AtomicU64,
     corrupt: AtomicU64,
 }
 
@@ -128,16 +128,16 @@ async fn open(settings: &RedisSettings, password_file: Option<&Path>) -> Result<
         reads: Link::new(settings, password_file)?,
         writer: format!("{:016x}", platform::random()),
         calls: AtomicU64::new(0),
-        answered: AtomicU64::new(0),
-        greeted: AtomicU64::new(0),
-        known: Mutex::new("".into()),
+        last_answered: AtomicU64::new(0),
+        checked_conn: AtomicU64::new(0),
+        checked_run_id: Mutex::new("".into()),
         process: OnceLock::new(),
         is_full: AtomicBool::new(false),
-        is_untidy: AtomicBool::new(true),
-        shared: AtomicU64::new(0),
+        needs_sweep: AtomicBool::new(true),
+        shared_messages: AtomicU64::new(0),
         corrupt: AtomicU64::new(0),
     };
-    server.changes.first().await?;
+    server.changes.connect_first().await?;
     server.writer().await?;
     Ok(Arc::new(server))
 }
@@ -145,7 +145,10 @@ async fn open(settings: &RedisSettings, password_file: Option<&Path>) -> Result<
 impl Server {
     /// Repeats a request that failed quickly. An idle connection may have been lost before, which only the next request
     /// detects.
-    async fn again<T, F: Future<Output = Result<T, StoreError>>>(&self, ask: impl Fn() -> F) -> Result<T, StoreError> {
+    async fn retry_once<T, F: Future<Output = Result<T, StoreError>>>(
+        &self,
+        ask: impl Fn() -> F,
+    ) -> Result<T, StoreError> {
         let begin = tokio::time::Instant::now();
         match ask().await {
             Err(StoreError::Unavailable(_)) if begin.elapsed() < self.timeout / 2 => ask().await,
@@ -158,7 +161,7 @@ impl Server {
     }
 
     /// Counts and logs an unreadable record, which stays in place.
-    fn suspect(&self, what: &str, key: impl std::fmt::Display) {
+    fn report_corrupt(&self, what: &str, key: impl std::fmt::Display) {
         self.corrupt.fetch_add(1, Relaxed);
         tracing::error!(server = self.address, what, %key, "cannot read a record");
     }
@@ -180,18 +183,18 @@ impl Backend for Server {
     }
 
     async fn claim_all(&self, claims: &[Claim]) -> Vec<Result<Claimed, StoreError>> {
-        match self.again(|| self.claim_sessions(claims)).await {
+        match self.retry_once(|| self.claim_sessions(claims)).await {
             Ok(claimed) => claimed,
             Err(error) => vec![Err(error); claims.len()],
         }
     }
 
     async fn fence(&self, node: &str) -> Result<(), StoreError> {
-        self.again(|| self.fence_node(node)).await
+        self.retry_once(|| self.fence_node(node)).await
     }
 
     async fn fetch(&self, sid: Sid, after: u64, max_n: usize, max_bytes: usize) -> Result<Vec<Stored>, StoreError> {
-        self.again(|| self.fetch_page(sid, after, max_n, max_bytes)).await
+        self.retry_once(|| self.fetch_page(sid, after, max_n, max_bytes)).await
     }
 
     async fn scan_sessions(
@@ -200,11 +203,11 @@ impl Backend for Server {
         limit: usize,
         with_queues: bool,
     ) -> Result<Page<SessionHead, Sid>, StoreError> {
-        self.again(async || self.session_page(&self.reader().await?, after, limit, with_queues).await).await
+        self.retry_once(async || self.session_page(&self.reader().await?, after, limit, with_queues).await).await
     }
 
     async fn scan_retained(&self, after: Option<&str>, limit: usize) -> Result<Page<Retained, Box<str>>, StoreError> {
-        self.again(|| self.retained_page(after, limit)).await
+        self.retry_once(|| self.retained_page(after, limit)).await
     }
 
     async fn scan_delayed(
@@ -212,11 +215,11 @@ impl Backend for Server {
         after: Option<MessageId>,
         limit: usize,
     ) -> Result<Page<Delayed, MessageId>, StoreError> {
-        self.again(|| self.delayed_page(after, limit)).await
+        self.retry_once(|| self.delayed_page(after, limit)).await
     }
 
     async fn expire(&self, now: UnixMillis, limit: usize) -> Result<Expired, StoreError> {
-        self.again(|| self.expire_some(now, limit)).await
+        self.retry_once(|| self.expire_some(now, limit)).await
     }
 
     async fn maintain(&self) -> Result<bool, StoreError> {
@@ -224,7 +227,7 @@ impl Backend for Server {
     }
 
     async fn unsafe_settings(&self) -> Result<Vec<String>, StoreError> {
-        self.again(async || promises::unsafe_settings(&self.reads, &self.reader().await?.open).await).await
+        self.retry_once(async || guarantees::unsafe_settings(&self.reads, &self.reader().await?.open).await).await
     }
 
     fn is_full(&self) -> bool {
@@ -232,6 +235,10 @@ impl Backend for Server {
     }
 
     fn stats(&self) -> BackendStats {
-        BackendStats { disk_bytes: 0, shared_messages: self.shared.load(Relaxed), corrupt: self.corrupt.load(Relaxed) }
+        BackendStats {
+            disk_bytes: 0,
+            shared_messages: self.shared_messages.load(Relaxed),
+            corrupt: self.corrupt.load(Relaxed),
+        }
     }
 }

@@ -10,7 +10,7 @@ use redis::Value;
 
 use super::Server;
 use super::reader::Reader;
-use super::rows::{self, Flight};
+use super::rows::{self, InFlight};
 use super::scripts::Script;
 use crate::backend::{Delayed, Page, Retained, SessionHead, Stored, Waiting};
 use crate::error::StoreError;
@@ -18,10 +18,10 @@ use crate::format;
 use crate::op::Body;
 use crate::record::Sid;
 
-const PAGE: usize = 1000;
+const PAGE_ROWS: usize = 1000;
 /// The approximate number of message bytes in a call.
 const PAGE_BYTES: usize = 1 << 20;
-const HEADS: usize = 100;
+const HEADS_PER_CALL: usize = 100;
 
 /// The epoch, node, client and record of a session.
 type Row = (Option<u64>, Option<String>, Option<String>, Option<Vec<u8>>);
@@ -34,17 +34,21 @@ impl Server {
         max_n: usize,
         max_bytes: usize,
     ) -> Result<Vec<Stored>, StoreError> {
-        let (mut page, mut bytes, mut after) = (Vec::new(), 0, rows::after(&after.to_be_bytes()));
+        let (mut page, mut bytes, mut after) = (Vec::new(), 0, rows::lower_bound(&after.to_be_bytes()));
         let reader = self.reader().await?;
         while page.len() < max_n && (bytes < max_bytes || page.is_empty()) {
             let mut command = reader.open.call(Script::Fetch, &self.prefix);
             let room = (max_bytes - bytes.min(max_bytes)).clamp(1, PAGE_BYTES);
-            command.arg(rows::sid(sid)).arg(&after[..]).arg((max_n - page.len()).min(PAGE)).arg(room);
-            let mut found: Vec<Vec<u8>> = match reader.one::<(u8, Vec<Vec<u8>>)>(command).await? {
+            command.arg(rows::sid(sid)).arg(&after[..]).arg((max_n - page.len()).min(PAGE_ROWS)).arg(room);
+            let mut found: Vec<Vec<u8>> = match reader.query::<(u8, Vec<Vec<u8>>)>(command).await? {
                 (_, found) if found.is_empty() => break,
                 (more, found) => {
                     let last = found.len().saturating_sub(2);
-                    after = if more == 0 { Vec::new() } else { rows::after(&found[last][..8.min(found[last].len())]) };
+                    after = if more == 0 {
+                        Vec::new()
+                    } else {
+                        rows::lower_bound(&found[last][..8.min(found[last].len())])
+                    };
                     found
                 }
             };
@@ -52,8 +56,8 @@ impl Server {
                 if page.len() >= max_n || (bytes >= max_bytes && !page.is_empty()) {
                     break;
                 }
-                let Some(stored) = stored(&pair[0], &pair[1]) else {
-                    self.suspect("entry", rows::sid(sid));
+                let Some(stored) = decode_stored(&pair[0], &pair[1]) else {
+                    self.report_corrupt("entry", rows::sid(sid));
                     continue;
                 };
                 bytes += stored.message.heap_size();
@@ -78,7 +82,7 @@ impl Server {
         let sids: Vec<Sid> = found.iter().filter_map(|sid| rows::read_sid(sid)).collect();
         let next = sids.last().copied().filter(|_| found.len() >= limit);
         let mut items = Vec::with_capacity(sids.len());
-        for some in sids.chunks(HEADS) {
+        for some in sids.chunks(HEADS_PER_CALL) {
             items.extend(self.heads(reader, some, with_queues).await?);
         }
         Ok(Page { items, next })
@@ -98,68 +102,70 @@ impl Server {
             pipeline.cmd("HMGET").arg(self.key("session:") + &sid).arg(&fields);
             if with_queues {
                 let mut command = reader.open.call(Script::Waiting, &self.prefix);
-                command.arg(&sid).arg("-").arg(PAGE);
+                command.arg(&sid).arg("-").arg(PAGE_ROWS);
                 pipeline.add_command(command);
                 pipeline.cmd("HGETALL").arg(self.key("flight:") + &sid);
             }
         }
-        let mut answers = reader.ask(&mut pipeline).await?.into_iter();
+        let mut answers = reader.query_all(&mut pipeline).await?.into_iter();
         let mut heads = Vec::with_capacity(sids.len());
         for sid in sids {
-            let head = self.head(*sid, reader.read(answers.next().unwrap_or(Value::Nil))?);
+            let head = self.parse_head(*sid, reader.parse(answers.next().unwrap_or(Value::Nil))?);
             let queue = if with_queues { answers.next().zip(answers.next()) } else { None };
             let Some(mut head) = head else { continue };
             if let Some((waiting, flight)) = queue {
-                let waiting = self.all_waiting(reader, *sid, reader.read(waiting)?).await?;
-                self.unfinished(&mut head, &waiting, &reader.read::<Vec<(Vec<u8>, Vec<u8>)>>(flight)?);
+                let waiting = self.read_full_queue(reader, *sid, reader.parse(waiting)?).await?;
+                self.fill_queue(&mut head, &waiting, &reader.parse::<Vec<(Vec<u8>, Vec<u8>)>>(flight)?);
             }
             heads.push(head);
         }
         Ok(heads)
     }
 
-    fn head(&self, sid: Sid, row: Row) -> Option<SessionHead> {
+    fn parse_head(&self, sid: Sid, row: Row) -> Option<SessionHead> {
         let (Some(epoch), node, client_id, record) = row else { return None };
         let record = record.and_then(|bytes| {
             let record = format::decode_session(&bytes);
-            record.inspect_err(|_| self.suspect("session", rows::sid(sid))).ok()
+            record.inspect_err(|_| self.report_corrupt("session", rows::sid(sid))).ok()
         });
         let (node, client_id) = (node.unwrap_or_default().into(), client_id.unwrap_or_default().into());
         Some(SessionHead { sid, client_id, epoch, node, record, queue: Vec::new(), received: Vec::new() })
     }
 
-    async fn all_waiting(
+    async fn read_full_queue(
         &self,
         reader: &Reader<'_>,
         sid: Sid,
         mut found: Vec<(Vec<u8>, u64)>,
     ) -> Result<Vec<(Vec<u8>, u64)>, StoreError> {
-        let mut is_full = found.len() >= PAGE;
+        let mut is_full = found.len() >= PAGE_ROWS;
         while let Some((last, _)) = found.last().filter(|_| is_full) {
-            let after = rows::after(&last[..8.min(last.len())]);
+            let after = rows::lower_bound(&last[..8.min(last.len())]);
             let mut command = reader.open.call(Script::Waiting, &self.prefix);
-            command.arg(rows::sid(sid)).arg(after).arg(PAGE);
-            let page: Vec<(Vec<u8>, u64)> = reader.one(command).await?;
-            is_full = page.len() >= PAGE;
+            command.arg(rows::sid(sid)).arg(after).arg(PAGE_ROWS);
+            let page: Vec<(Vec<u8>, u64)> = reader.query(command).await?;
+            is_full = page.len() >= PAGE_ROWS;
             found.extend(page);
         }
         Ok(found)
     }
 
-    fn unfinished(&self, head: &mut SessionHead, waiting: &[(Vec<u8>, u64)], flight: &[(Vec<u8>, Vec<u8>)]) {
+    fn fill_queue(&self, head: &mut SessionHead, waiting: &[(Vec<u8>, u64)], flight: &[(Vec<u8>, Vec<u8>)]) {
         let mut sent: HashMap<u64, (PacketId, bool), RandomState> = HashMap::default();
         for (field, value) in flight {
-            match rows::flight(field, value) {
-                Some(Flight::Sent { seq, packet_id, is_released }) => drop(sent.insert(seq, (packet_id, is_released))),
-                Some(Flight::Received(id)) => head.received.push(id),
-                None => self.suspect("flight", rows::sid(head.sid)),
+            match rows::decode_in_flight(field, value) {
+                Some(InFlight::Sent { seq, packet_id, is_released }) => {
+                    sent.insert(seq, (packet_id, is_released));
+                }
+                Some(InFlight::Received(id)) => head.received.push(id),
+                None => self.report_corrupt("flight", rows::sid(head.sid)),
             }
         }
         head.received.sort_unstable();
         for (member, size) in waiting {
-            match waits(member, *size, &mut sent) {
+            match decode_waiting(member, *size, &mut sent) {
                 Some(waiting) => head.queue.push(waiting),
-                None => self.suspect("entry", rows::sid(head.sid)),
+                None => self.report_corrupt("entry", rows::sid(head.sid)),
             }
         }
         // As in the embedded stores, a flight record without an entry means that the client sent PUBREC.
@@ -182,12 +188,12 @@ impl Server {
         let next = Some(String::from_utf8_lossy(last).into()).filter(|_| topics.len() >= limit);
         let mut command = redis::cmd("HMGET");
         command.arg(self.key("retained")).arg(&topics);
-        let records: Vec<Option<Vec<u8>>> = reader.one(command).await?;
+        let records: Vec<Option<Vec<u8>>> = reader.query(command).await?;
         let mut items = Vec::with_capacity(records.len());
         for (topic, record) in topics.iter().zip(records) {
             match record.map(|record| format::decode_retained(topic, &record)) {
                 Some(Ok(retained)) => items.push(retained),
-                Some(Err(_)) => self.suspect("retained", String::from_utf8_lossy(topic)),
+                Some(Err(_)) => self.report_corrupt("retained", String::from_utf8_lossy(topic)),
                 None => {} // it was dropped meanwhile
             }
         }
@@ -199,13 +205,13 @@ impl Server {
         after: Option<MessageId>,
         limit: usize,
     ) -> Result<Page<Delayed, MessageId>, StoreError> {
-        let from = after.map_or_else(|| b"-".to_vec(), |id| rows::after(&format::encode_id(id)));
+        let from = after.map_or_else(|| b"-".to_vec(), |id| rows::lower_bound(&format::encode_id(id)));
         let members: Vec<Vec<u8>> = self.range(&self.reader().await?, "delayed", &from, limit).await?;
         let mut items = Vec::with_capacity(members.len());
         for (key, record) in members.iter().filter_map(|member| member.split_at_checked(18)) {
             match format::decode_delayed(key, record) {
                 Ok(delayed) => items.push(delayed),
-                Err(_) => self.suspect("delayed", "of a message"),
+                Err(_) => self.report_corrupt("delayed", "of a message"),
             }
         }
         let last = members.last().filter(|_| members.len() >= limit);
@@ -222,11 +228,11 @@ impl Server {
     ) -> Result<Vec<Vec<u8>>, StoreError> {
         let mut command = redis::cmd("ZRANGEBYLEX");
         command.arg(self.key(name)).arg(from).arg("+").arg("LIMIT").arg(0).arg(limit);
-        reader.one(command).await
+        reader.query(command).await
     }
 }
 
-fn stored(member: &[u8], body: &[u8]) -> Option<Stored> {
+fn decode_stored(member: &[u8], body: &[u8]) -> Option<Stored> {
     let (seq, entry) = member.split_at_checked(8)?;
     let entry = format::decode_entry(entry).ok()?;
     let message = match &entry.body {
@@ -236,10 +242,10 @@ fn stored(member: &[u8], body: &[u8]) -> Option<Stored> {
     Some(Stored { seq: u64::from_be_bytes(seq.try_into().ok()?), entry, message })
 }
 
-fn waits(member: &[u8], size: u64, sent: &mut HashMap<u64, (PacketId, bool), RandomState>) -> Option<Waiting> {
+fn decode_waiting(member: &[u8], size: u64, sent: &mut HashMap<u64, (PacketId, bool), RandomState>) -> Option<Waiting> {
     let (seq, entry) = member.split_at_checked(8)?;
     let seq = u64::from_be_bytes(seq.try_into().ok()?);
-    let (qos, named, expires_at) = format::head(entry).ok()?;
+    let (qos, named, expires_at) = format::entry_header(entry).ok()?;
     let inline = || u32::try_from(size.saturating_sub(8)).unwrap_or(u32::MAX);
     let size = if format::shared_id(entry).is_some() { named } else { inline() };
     let packet_id = sent.remove(&seq).map(|(id, _)| id);

@@ -32,23 +32,23 @@ pub(super) const fn sent(packet_id: PacketId, is_released: bool) -> [u8; 3] {
 }
 
 /// The lower end of a range of members, directly after those that begin with `key`.
-pub(super) fn after(key: &[u8]) -> Vec<u8> {
+pub(super) fn lower_bound(key: &[u8]) -> Vec<u8> {
     [b"(", key, &[0xFF]].concat()
 }
 
-pub(super) enum Flight {
+pub(super) enum InFlight {
     Sent { seq: u64, packet_id: PacketId, is_released: bool },
     Received(PacketId),
 }
 
-pub(super) fn flight(field: &[u8], value: &[u8]) -> Option<Flight> {
+pub(super) fn decode_in_flight(field: &[u8], value: &[u8]) -> Option<InFlight> {
     match (field, value) {
-        ([b's', seq @ ..], [high, low, released]) => Some(Flight::Sent {
+        ([b's', seq @ ..], [high, low, released]) => Some(InFlight::Sent {
             seq: u64::from_be_bytes(seq.try_into().ok()?),
             packet_id: PacketId::new(u16::from_be_bytes([*high, *low]))?,
             is_released: *released != 0,
         }),
-        ([b'r', high, low], []) => PacketId::new(u16::from_be_bytes([*high, *low])).map(Flight::Received),
+        ([b'r', high, low], []) => PacketId::new(u16::from_be_bytes([*high, *low])).map(InFlight::Received),
         _ => None,
     }
 }

@@ -5,7 +5,7 @@ pub(super) enum Script {
     /// Applies parts of batches. The server refuses this script when it has no memory left.
     Apply,
     /// Like `Apply`, but for changes that free memory or need it only briefly.
-    Lessen,
+    ApplyWhenFull,
     /// May use a little memory even if none is left, because a session must be claimed before its queue can be emptied.
     Claim,
     /// Starts a node's process. May use memory like `Claim`.
@@ -24,7 +24,7 @@ const COMMON: &str = include_str!("lua/common.lua");
 impl Script {
     pub(super) const ALL: [Self; 10] = [
         Self::Apply,
-        Self::Lessen,
+        Self::ApplyWhenFull,
         Self::Claim,
         Self::Begin,
         Self::Expire,
@@ -37,7 +37,7 @@ impl Script {
 
     /// The commands that the scripts call. A user who may run scripts may lack the permission for some of them. The
     /// script would then fail halfway.
-    pub(super) fn called() -> BTreeSet<String> {
+    pub(super) fn used_commands() -> BTreeSet<String> {
         let sources = Self::ALL.map(Self::source);
         let calls = sources.iter().flat_map(|source| source.split("call('").skip(1));
         calls.filter_map(|rest| Some(rest.split_once('\'')?.0.to_owned())).collect()
@@ -46,7 +46,7 @@ impl Script {
     pub(super) fn source(self) -> String {
         let (flags, common, text) = match self {
             Self::Apply => ("", COMMON, include_str!("lua/apply.lua")),
-            Self::Lessen => (" flags=allow-oom", COMMON, include_str!("lua/apply.lua")),
+            Self::ApplyWhenFull => (" flags=allow-oom", COMMON, include_str!("lua/apply.lua")),
             Self::Claim => (" flags=allow-oom", COMMON, include_str!("lua/claim.lua")),
             Self::Begin => (" flags=allow-oom", "", include_str!("lua/begin.lua")),
             Self::Expire => (" flags=allow-oom", COMMON, include_str!("lua/expire.lua")),

@@ -7,17 +7,17 @@ use std::sync::atomic::Ordering::Relaxed;
 use super::plan::{Owner, Owners, Plan};
 use super::server::{Fault, Server};
 use super::statement::{Statement, signed};
-use super::{Sql, rows};
+use super::{Sql, take_rows};
 use crate::op::{Op, Outcome};
 use crate::record::Sid;
 
 impl<S: Server> Sql<S> {
     pub(super) async fn apply_all(&self, batches: &[&[Op]], is_durable: bool) -> Result<Vec<Outcome>, Fault> {
-        if all(batches).next().is_none() {
-            return self.change_nothing().await.map(|()| vec![Outcome::default(); batches.len()]);
+        if all_ops(batches).next().is_none() {
+            return self.check_primary().await.map(|()| vec![Outcome::default(); batches.len()]);
         }
         let mut connection = self.pool.writer().await;
-        let mut sids: Vec<i64> = all(batches).filter_map(Op::owner).map(|(sid, _)| signed(sid.0)).collect();
+        let mut sids: Vec<i64> = all_ops(batches).filter_map(Op::owner).map(|(sid, _)| signed(sid.0)).collect();
         sids.sort_unstable();
         sids.dedup();
         let mut owners = Owners::default();
@@ -26,7 +26,7 @@ impl<S: Server> Sql<S> {
             begin.push(Statement::Owners(sids));
         }
         let mut replies = connection.run(&begin).await?;
-        owners.extend(rows(&mut replies, 1).iter().map(|row| {
+        owners.extend(take_rows(&mut replies, 1).iter().map(|row| {
             let is_ours = self.node.get().is_none_or(|node| row.text(2).is_some_and(|owner| owner == *node));
             (Sid(row.int(0)), Owner { epoch: row.int(1), is_ours })
         }));
@@ -34,15 +34,15 @@ impl<S: Server> Sql<S> {
         let outcomes = batches.iter().map(|ops| plan.add(ops, &mut owners)).collect();
         let drops_any = !plan.dropped.is_empty();
         let (mut statements, message_at) = plan.into_statements(self.half_age());
-        if self.begins_change() {
-            statements.extend(self.write_something());
+        if self.begin_change() {
+            statements.extend(self.dummy_write());
         }
         statements.push(Statement::Commit);
         let replies = connection.run(&statements).await?;
-        connection.done();
-        self.note_change();
+        connection.release();
+        self.end_change();
         let added = message_at.and_then(|at| replies.get(at)).map_or(0, |reply| reply.changed);
-        self.shared.fetch_add(added, Relaxed);
+        self.shared_messages.fetch_add(added, Relaxed);
         if drops_any {
             self.has_garbage.store(true, Relaxed);
         }
@@ -50,6 +50,6 @@ impl<S: Server> Sql<S> {
     }
 }
 
-fn all<'a>(batches: &'a [&'a [Op]]) -> impl Iterator<Item = &'a Op> {
+fn all_ops<'a>(batches: &'a [&'a [Op]]) -> impl Iterator<Item = &'a Op> {
     batches.iter().flat_map(|ops| ops.iter())
 }

@@ -4,7 +4,7 @@ use async_trait::async_trait;
 use mqtt::MessageId;
 
 use super::Sql;
-use super::lanes::twice;
+use super::pool::retry_once;
 use super::server::Server;
 use crate::backend::{Backend, Caps, Claim, Claimed, Delayed, Expired, Page, Retained, SessionHead, Stored, Survives};
 use crate::error::StoreError;
@@ -20,15 +20,15 @@ impl<S: Server> Backend for Sql<S> {
     }
 
     async fn apply(&self, batches: &[&[Op]], is_durable: bool) -> Result<Vec<Outcome>, StoreError> {
-        Ok(twice(|| self.apply_all(batches, is_durable)).await?)
+        Ok(retry_once(|| self.apply_all(batches, is_durable)).await?)
     }
 
     async fn probe(&self) -> Result<(), StoreError> {
-        Ok(twice(|| self.try_change()).await?)
+        Ok(retry_once(|| self.probe_commit()).await?)
     }
 
     async fn claim(&self, claim: &Claim) -> Result<Claimed, StoreError> {
-        Ok(twice(|| self.claim_session(claim)).await?)
+        Ok(retry_once(|| self.claim_session(claim)).await?)
     }
 
     async fn claim_all(&self, claims: &[Claim]) -> Vec<Result<Claimed, StoreError>> {
@@ -49,7 +49,7 @@ impl<S: Server> Backend for Sql<S> {
     }
 
     async fn fetch(&self, sid: Sid, after: u64, max_n: usize, max_bytes: usize) -> Result<Vec<Stored>, StoreError> {
-        Ok(twice(|| self.fetch_page(sid, after, max_n, max_bytes)).await?)
+        Ok(retry_once(|| self.fetch_page(sid, after, max_n, max_bytes)).await?)
     }
 
     async fn scan_sessions(
@@ -58,11 +58,11 @@ impl<S: Server> Backend for Sql<S> {
         limit: usize,
         with_queues: bool,
     ) -> Result<Page<SessionHead, Sid>, StoreError> {
-        Ok(twice(|| self.session_page(after, limit, with_queues)).await?)
+        Ok(retry_once(|| self.session_page(after, limit, with_queues)).await?)
     }
 
     async fn scan_retained(&self, after: Option<&str>, limit: usize) -> Result<Page<Retained, Box<str>>, StoreError> {
-        Ok(twice(|| self.retained_page(after, limit)).await?)
+        Ok(retry_once(|| self.retained_page(after, limit)).await?)
     }
 
     async fn scan_delayed(
@@ -70,22 +70,26 @@ impl<S: Server> Backend for Sql<S> {
         after: Option<MessageId>,
         limit: usize,
     ) -> Result<Page<Delayed, MessageId>, StoreError> {
-        Ok(twice(|| self.delayed_page(after, limit)).await?)
+        Ok(retry_once(|| self.delayed_page(after, limit)).await?)
     }
 
     async fn expire(&self, now: UnixMillis, limit: usize) -> Result<Expired, StoreError> {
-        Ok(twice(|| self.expire_some(now, limit)).await?)
+        Ok(retry_once(|| self.expire_some(now, limit)).await?)
     }
 
     async fn maintain(&self) -> Result<bool, StoreError> {
-        Ok(twice(|| self.maintain_some()).await?)
+        Ok(retry_once(|| self.maintain_some()).await?)
     }
 
     async fn unsafe_settings(&self) -> Result<Vec<String>, StoreError> {
-        Ok(twice(|| self.pool.unsafe_settings()).await?)
+        Ok(retry_once(|| self.pool.unsafe_settings()).await?)
     }
 
     fn stats(&self) -> BackendStats {
-        BackendStats { disk_bytes: 0, shared_messages: self.shared.load(Relaxed), corrupt: self.corrupt.load(Relaxed) }
+        BackendStats {
+            disk_bytes: 0,
+            shared_messages: self.shared_messages.load(Relaxed),
+            corrupt: self.corrupt.load(Relaxed),
+        }
     }
 }

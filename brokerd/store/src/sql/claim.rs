@@ -2,52 +2,52 @@
 
 use std::sync::atomic::Ordering::Relaxed;
 
-use super::lanes::PooledConnection;
 use super::plan::hash;
+use super::pool::PooledConnection;
 use super::server::{Fault, Server};
-use super::statement::{Column, Known, Reply, Row, SESSION, Statement, Value, int, signed};
+use super::statement::{Column, OnConflict, Reply, Row, SESSION, Statement, Value, int, signed};
 use super::write::{blobs, drop_sessions, ints};
-use super::{Sql, rows};
+use super::{Sql, take_rows};
 use crate::backend::{Claim, Claimed};
 use crate::format;
 use crate::record::Sid;
 
-const FIND: &str = "SELECT sid, epoch, node FROM brokerd_session WHERE client = ? FOR UPDATE";
-pub(super) const TAKE: &str = "UPDATE brokerd_session SET epoch = ?, node = ? WHERE sid = ?";
+const FIND_OWNER: &str = "SELECT sid, epoch, node FROM brokerd_session WHERE client = ? FOR UPDATE";
+pub(super) const SET_OWNER: &str = "UPDATE brokerd_session SET epoch = ?, node = ? WHERE sid = ?";
 /// Postpones the expiry of a claimed session by a minute, so that the new owner has time to save the client's
 /// connection.
-pub(super) const SPARE: &str =
+pub(super) const DEFER_EXPIRY: &str =
     "UPDATE brokerd_record SET ends_at = GREATEST(ends_at, {now} + 60000) WHERE sid = ? AND ends_at IS NOT NULL";
 const RECORD: &str = "SELECT sid, body FROM brokerd_record WHERE sid = ?";
 
 const FENCE: &str = "UPDATE brokerd_session SET epoch = epoch + 1 WHERE node = ?";
 
 /// Other nodes may create the same session concurrently. Each competing claim needs a higher epoch, so retries end.
-const ATTEMPTS: usize = 8;
+const MAX_ATTEMPTS: usize = 8;
 
 impl<S: Server> Sql<S> {
     pub(super) async fn claim_session(&self, claim: &Claim) -> Result<Claimed, Fault> {
         let mut connection = self.pool.writer().await;
-        for _ in 0..ATTEMPTS {
-            if let Some(sid) = self.take(&mut connection, claim).await? {
-                let claimed = self.claimed(&mut connection, sid).await?;
-                connection.done();
+        for _ in 0..MAX_ATTEMPTS {
+            if let Some(sid) = self.try_claim(&mut connection, claim).await? {
+                let claimed = self.load_claimed(&mut connection, sid).await?;
+                connection.release();
                 return Ok(claimed);
             }
         }
-        connection.done();
+        connection.release();
         Err(Fault::Failed(format!("the session of {:?} changes its owner too often", claim.client_id)))
     }
 
     /// Waits for pending transactions of the earlier process, which hold locks on their sessions.
     pub(super) async fn fence_node(&self, node: &str) -> Result<(), Fault> {
         let mut last = Fault::Lost("the sessions of this node are locked".into());
-        for _ in 0..ATTEMPTS {
+        for _ in 0..MAX_ATTEMPTS {
             let mut connection = self.pool.writer().await;
             let fence = Statement::Text(FENCE, vec![Value::Bytes(node.as_bytes().to_vec())]);
             match connection.run(&[Statement::Begin { is_durable: true }, fence, Statement::Commit]).await {
                 Ok(_) => {
-                    connection.done();
+                    connection.release();
                     let _ = self.node.set(node.into()); // the value never changes
                     return Ok(());
                 }
@@ -58,11 +58,11 @@ impl<S: Server> Sql<S> {
     }
 
     /// Returns `None` if another node was faster. The caller must then read the session again.
-    async fn take(&self, connection: &mut PooledConnection<'_, S>, claim: &Claim) -> Result<Option<i64>, Fault> {
+    async fn try_claim(&self, connection: &mut PooledConnection<'_, S>, claim: &Claim) -> Result<Option<i64>, Fault> {
         let client = hash(&claim.client_id).to_vec();
-        let find = Statement::Text(FIND, vec![Value::Bytes(client.clone())]);
+        let find = Statement::Text(FIND_OWNER, vec![Value::Bytes(client.clone())]);
         let mut replies = connection.run(&[Statement::Begin { is_durable: true }, find.clone()]).await?;
-        let known = rows(&mut replies, 1).into_iter().next();
+        let known = take_rows(&mut replies, 1).into_iter().next();
         let epoch = known.as_ref().map_or(0, |row| row.int(1));
         if known.as_ref().is_some_and(|row| !is_granted(row, claim)) {
             connection.run(&[Statement::Rollback]).await?;
@@ -70,14 +70,14 @@ impl<S: Server> Sql<S> {
         }
         let mut statements = Vec::new();
         if known.is_none() || claim.is_clean {
-            statements.extend(self.raise(connection.server()));
+            statements.extend(self.raise_sids(connection.server()));
         }
         if let Some(row) = known {
             let sid = signed(row.int(0));
             if !claim.is_clean {
                 let node = Value::Bytes(claim.node.as_bytes().to_vec());
-                statements.push(Statement::Text(TAKE, vec![int(claim.epoch), node, Value::Int(sid)]));
-                statements.push(Statement::Text(SPARE, vec![Value::Int(sid)]));
+                statements.push(Statement::Text(SET_OWNER, vec![int(claim.epoch), node, Value::Int(sid)]));
+                statements.push(Statement::Text(DEFER_EXPIRY, vec![Value::Int(sid)]));
                 statements.push(Statement::Commit);
                 connection.run(&statements).await?;
                 return Ok(Some(sid));
@@ -85,17 +85,21 @@ impl<S: Server> Sql<S> {
             drop_sessions(std::iter::once(sid), &mut statements);
             self.has_garbage.store(true, Relaxed);
         }
-        statements.push(Statement::Insert(&SESSION, Known::Stays, session_row(claim, client)));
+        statements.push(Statement::Insert(&SESSION, OnConflict::Keep, session_row(claim, client)));
         let at = statements.len();
         statements.extend([find, Statement::Commit]);
         let mut replies = connection.run(&statements).await?;
-        self.note_raise(connection.server());
-        let made = rows(&mut replies, at).into_iter().find(|row| is_of(row, claim));
+        self.mark_raised(connection.server());
+        let made = take_rows(&mut replies, at).into_iter().find(|row| matches_claim(row, claim));
         Ok(made.map(|row| signed(row.int(0))))
     }
 
-    pub(super) async fn claimed(&self, connection: &mut PooledConnection<'_, S>, sid: i64) -> Result<Claimed, Fault> {
-        let record = connection.one(Statement::Text(RECORD, vec![Value::Int(sid)])).await?;
+    pub(super) async fn load_claimed(
+        &self,
+        connection: &mut PooledConnection<'_, S>,
+        sid: i64,
+    ) -> Result<Claimed, Fault> {
+        let record = connection.query(Statement::Text(RECORD, vec![Value::Int(sid)])).await?;
         let mut unfinished = self.unfinished(connection, sid, sid).await?;
         let sid = Sid(sid.unsigned_abs());
         let (queue, received) = unfinished.remove(&sid).unwrap_or_default();
@@ -106,14 +110,14 @@ impl<S: Server> Sql<S> {
         let row = reply.rows.first()?;
         let record = row.bytes(1).and_then(|body| format::decode_session(body).ok());
         if record.is_none() {
-            self.suspect("record", row);
+            self.report_corrupt("record", row);
         }
         record
     }
 }
 
-pub(super) fn is_of(row: &Row, claim: &Claim) -> bool {
-    claim.is_again(row.int(1), &row.text(2).unwrap_or_default())
+pub(super) fn matches_claim(row: &Row, claim: &Claim) -> bool {
+    claim.is_retry(row.int(1), &row.text(2).unwrap_or_default())
 }
 
 pub(super) fn is_granted(row: &Row, claim: &Claim) -> bool {

@@ -6,13 +6,13 @@ use std::sync::atomic::Ordering::Relaxed;
 use super::server::{Fault, Server};
 use super::statement::{QUEUE, Statement, int, signed};
 use super::write::{drop_sessions, ints};
-use super::{Sql, rows};
+use super::{Sql, take_rows};
 use crate::backend::Expired;
 use crate::record::{Sid, UnixMillis};
 
-const SESSIONS: &str = "SELECT s.sid, s.client_id FROM brokerd_record r JOIN brokerd_session s ON s.sid = r.sid \
+const EXPIRED_SESSIONS: &str = "SELECT s.sid, s.client_id FROM brokerd_record r JOIN brokerd_session s ON s.sid = r.sid \
     WHERE r.ends_at <= ? ORDER BY r.ends_at LIMIT ? FOR UPDATE";
-const ENTRIES: &str = "SELECT q.sid, q.seq FROM brokerd_queue q \
+const EXPIRED_ENTRIES: &str = "SELECT q.sid, q.seq FROM brokerd_queue q \
     LEFT JOIN brokerd_flight f ON f.sid = q.sid AND f.seq = q.seq \
     WHERE q.expires_at <= ? AND f.sid IS NULL ORDER BY q.expires_at LIMIT ?";
 
@@ -20,9 +20,9 @@ impl<S: Server> Sql<S> {
     pub(super) async fn expire_some(&self, now: UnixMillis, limit: usize) -> Result<Expired, Fault> {
         let mut connection = self.pool.writer().await;
         let ask = |text| Statement::Text(text, vec![int(now), int(limit as u64)]);
-        let begin = [Statement::Begin { is_durable: true }, ask(SESSIONS), ask(ENTRIES)];
+        let begin = [Statement::Begin { is_durable: true }, ask(EXPIRED_SESSIONS), ask(EXPIRED_ENTRIES)];
         let mut replies = connection.run(&begin).await?;
-        let (sessions, entries) = (rows(&mut replies, 1), rows(&mut replies, 2));
+        let (sessions, entries) = (take_rows(&mut replies, 1), take_rows(&mut replies, 2));
         let mut statements = Vec::new();
         drop_sessions(sessions.iter().map(|row| signed(row.int(0))), &mut statements);
         if !entries.is_empty() {
@@ -31,7 +31,7 @@ impl<S: Server> Sql<S> {
         }
         statements.push(Statement::Commit);
         connection.run(&statements).await?;
-        connection.done();
+        connection.release();
         if !sessions.is_empty() {
             self.has_garbage.store(true, Relaxed);
         }

@@ -3,12 +3,12 @@
 
 mod apply;
 mod backend;
+mod batch_claim;
 mod claim;
-mod claims;
 mod expire;
-mod lanes;
 mod maintain;
 mod plan;
+mod pool;
 mod probe;
 mod read;
 mod schema;
@@ -25,8 +25,8 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 
-use lanes::ConnectionPool;
-use maintain::Rounds;
+use maintain::SweepState;
+use pool::ConnectionPool;
 use server::{Fault, Server};
 use statement::{Reply, Row, Value, signed};
 
@@ -38,18 +38,18 @@ pub(crate) struct Sql<S: Server> {
     /// The node that makes the changes. Set by `fence`.
     node: OnceLock<Box<str>>,
     /// A negative `sid` for the probe row of this process. It differs from those of sessions and other nodes.
-    own_row: i64,
+    probe_sid: i64,
     /// Whether the result of the last change is unknown.
-    is_unanswered: AtomicBool,
+    is_in_doubt: AtomicBool,
     /// The server whose session id sequence was raised, so that no id is used twice.
-    raised: Mutex<Option<Value>>,
+    raised_on: Mutex<Option<Value>>,
     /// The minimum age of unused messages before their removal.
-    age: Duration,
-    rounds: Mutex<Rounds>,
+    min_age: Duration,
+    sweep: Mutex<SweepState>,
     /// Whether ended sessions may have left rows.
     has_garbage: AtomicBool,
     /// The number of shared messages: the last count, and those added since.
-    shared: AtomicU64,
+    shared_messages: AtomicU64,
     corrupt: AtomicU64,
 }
 
@@ -58,27 +58,27 @@ impl<S: Server> Sql<S> {
         let sql = Self {
             pool: ConnectionPool::new(server, settings.readers, settings.timeout),
             node: OnceLock::new(),
-            own_row: -signed(platform::random() >> 2) - 1,
-            is_unanswered: AtomicBool::new(false),
-            raised: Mutex::default(),
-            age: settings.age,
-            rounds: Mutex::default(),
+            probe_sid: -signed(platform::random() >> 2) - 1,
+            is_in_doubt: AtomicBool::new(false),
+            raised_on: Mutex::default(),
+            min_age: settings.age,
+            sweep: Mutex::default(),
             has_garbage: AtomicBool::new(true),
-            shared: AtomicU64::new(0),
+            shared_messages: AtomicU64::new(0),
             corrupt: AtomicU64::new(0),
         };
-        sql.make_tables().await?;
+        sql.create_tables().await?;
         sql.count_messages().await?;
         Ok(sql)
     }
 
     /// Counts and logs an unreadable record, which is left out.
-    fn suspect(&self, table: &str, row: &Row) {
+    fn report_corrupt(&self, table: &str, row: &Row) {
         self.corrupt.fetch_add(1, Relaxed);
         tracing::error!(table, key = row.int(0), "skipped a record that cannot be read");
     }
 }
 
-fn rows(replies: &mut [Reply], at: usize) -> Vec<Row> {
+fn take_rows(replies: &mut [Reply], at: usize) -> Vec<Row> {
     replies.get_mut(at).map(|reply| std::mem::take(&mut reply.rows)).unwrap_or_default()
 }

@@ -9,7 +9,7 @@ use mqtt::MessageId;
 
 use super::statement::signed;
 use crate::format;
-use crate::op::{Body, Entry, Op, Outcome, is_unreceived};
+use crate::op::{Body, Entry, Op, Outcome, cancels_receipt};
 use crate::record::{SessionRecord, Sid, Stamp};
 
 #[derive(Clone, Copy, Debug)]
@@ -41,19 +41,19 @@ pub(super) struct EntryRow {
 /// The change of a row: deletion, insertion, or both.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Change<T> {
-    pub(super) goes: bool,
-    pub(super) comes: Option<T>,
+    pub(super) deletes: bool,
+    pub(super) insert: Option<T>,
 }
 
 impl<T> Default for Change<T> {
     fn default() -> Self {
-        Self { goes: false, comes: None }
+        Self { deletes: false, insert: None }
     }
 }
 
 impl<T> Change<T> {
-    fn go(&mut self) {
-        *self = Self { goes: true, comes: None };
+    fn delete(&mut self) {
+        *self = Self { deletes: true, insert: None };
     }
 }
 
@@ -96,7 +96,7 @@ impl Plan {
         let is_refused = |owners: &Owners, op: &Op, (sid, epoch): (Sid, u64)| {
             owners.get(&sid).is_none_or(|owner| !owner.allows(op, epoch))
         };
-        let is_unreceived = is_unreceived(ops, |op| op.owner().is_some_and(|owner| is_refused(owners, op, owner)));
+        let is_unreceived = cancels_receipt(ops, |op| op.owner().is_some_and(|owner| is_refused(owners, op, owner)));
         let mut outcome = Outcome { is_unreceived, ..Outcome::default() };
         for op in ops {
             if let Some(owner) = op.owner().filter(|owner| is_refused(owners, op, *owner)) {
@@ -109,32 +109,32 @@ impl Plan {
             if let Op::DropSession { sid, .. } = op {
                 owners.remove(sid);
             }
-            self.make(op);
+            self.add_op(op);
         }
         outcome.fenced.sort_unstable();
         outcome.fenced.dedup();
         outcome
     }
 
-    fn make(&mut self, op: &Op) {
+    fn add_op(&mut self, op: &Op) {
         match op {
             Op::PutMessage(id, message) => {
                 let encode = || encoded(|out| format::encode_message(message, out));
                 self.messages.entry(format::encode_id(*id)).or_insert_with(encode);
             }
             Op::Enqueue { sid, seq, entry, .. } => {
-                self.queue.entry(row(*sid, *seq)).or_default().comes.get_or_insert_with(|| EntryRow::of(entry));
+                self.queue.entry(row(*sid, *seq)).or_default().insert.get_or_insert_with(|| EntryRow::new(entry));
             }
             Op::Sent { sid, seq, packet_id, .. } => self.set_in_flight(*sid, *seq, packet_id.get(), false),
             Op::Released { sid, seq, packet_id, .. } => {
-                self.queue.entry(row(*sid, *seq)).or_default().go();
+                self.queue.entry(row(*sid, *seq)).or_default().delete();
                 self.set_in_flight(*sid, *seq, packet_id.get(), true);
             }
             Op::Ack { sid, seq, .. } => self.acknowledge(*sid, *seq),
             Op::AckRange { sid, first, last, .. } => self.acknowledge_range(*sid, *first, *last),
-            Op::Received { sid, packet_id, .. } => self.receive(*sid, packet_id.get()).comes = Some(()),
-            Op::ReceivedReleased { sid, packet_id, .. } => self.receive(*sid, packet_id.get()).go(),
-            Op::SaveSession { sid, record, .. } => drop(self.records.insert(signed(sid.0), Record::of(record))),
+            Op::Received { sid, packet_id, .. } => self.received_row(*sid, packet_id.get()).insert = Some(()),
+            Op::ReceivedReleased { sid, packet_id, .. } => self.received_row(*sid, packet_id.get()).delete(),
+            Op::SaveSession { sid, record, .. } => drop(self.records.insert(signed(sid.0), Record::new(record))),
             Op::DropSession { sid, .. } => {
                 self.records.remove(&signed(sid.0)); // its other rows are removed in the background
                 self.dropped.insert(signed(sid.0));
@@ -153,24 +153,24 @@ impl Plan {
             }
             Op::PutDelayed(delayed) => {
                 let body = encoded(|out| format::encode_delayed(delayed, out));
-                self.delayed.entry(format::encode_id(delayed.id)).or_default().comes = Some(body);
+                self.delayed.entry(format::encode_id(delayed.id)).or_default().insert = Some(body);
             }
-            Op::DropDelayed(id) => self.delayed.entry(format::encode_id(*id)).or_default().go(),
+            Op::DropDelayed(id) => self.delayed.entry(format::encode_id(*id)).or_default().delete(),
             Op::PutNote(_) | Op::DropNote(_) => {} // a shared store has no replicas
         }
     }
 
     fn set_in_flight(&mut self, sid: Sid, seq: u64, packet_id: u16, is_released: bool) {
-        self.flight.entry(row(sid, seq)).or_default().comes = Some((i64::from(packet_id), is_released));
+        self.flight.entry(row(sid, seq)).or_default().insert = Some((i64::from(packet_id), is_released));
     }
 
-    fn receive(&mut self, sid: Sid, packet_id: u16) -> &mut Change<()> {
+    fn received_row(&mut self, sid: Sid, packet_id: u16) -> &mut Change<()> {
         self.received.entry((signed(sid.0), i64::from(packet_id))).or_default()
     }
 
     fn acknowledge(&mut self, sid: Sid, seq: u64) {
-        self.queue.entry(row(sid, seq)).or_default().go();
-        self.flight.entry(row(sid, seq)).or_default().go();
+        self.queue.entry(row(sid, seq)).or_default().delete();
+        self.flight.entry(row(sid, seq)).or_default().delete();
     }
 
     fn acknowledge_range(&mut self, sid: Sid, first: u64, last: u64) {
@@ -181,16 +181,16 @@ impl Plan {
             return;
         }
         let (from, to) = (row(sid, first), row(sid, last));
-        self.queue.range_mut(from..=to).for_each(|(_, change)| change.go());
-        self.flight.range_mut(from..=to).for_each(|(_, change)| change.go());
+        self.queue.range_mut(from..=to).for_each(|(_, change)| change.delete());
+        self.flight.range_mut(from..=to).for_each(|(_, change)| change.delete());
         self.ranges.insert((from.0, from.1, to.1));
     }
 }
 
 impl EntryRow {
-    fn of(entry: &Entry) -> Self {
+    fn new(entry: &Entry) -> Self {
         let body = encoded(|out| format::encode_entry(entry, out));
-        let size = format::head(&body).map_or(0, |(_, size, _)| i64::from(size));
+        let size = format::entry_header(&body).map_or(0, |(_, size, _)| i64::from(size));
         let mid = match entry.body {
             Body::Shared(id, _) => Some(format::encode_id(id).to_vec()),
             Body::Inline(_) => None,
@@ -200,7 +200,7 @@ impl EntryRow {
 }
 
 impl Record {
-    fn of(record: &SessionRecord) -> Self {
+    fn new(record: &SessionRecord) -> Self {
         Self { ends_at: record.ends_at().map(signed), body: encoded(|out| format::encode_session(record, out)) }
     }
 }
@@ -224,7 +224,7 @@ pub(super) fn hash(text: &str) -> [u8; 32] {
 
 /// The number of leading zero bytes in the keys of names that begin with `+`. Finding a topic with such a hash is
 /// infeasible.
-const FIRST: usize = 16;
+const ZERO_PREFIX: usize = 16;
 
 /// The key of a retained message. Names that begin with `+`, which no topic does, sort first, and `+` itself before
 /// them. So they can be listed without scanning all topics.
@@ -232,7 +232,7 @@ pub(super) fn topic_key(topic: &str) -> [u8; 32] {
     let mut key = hash(topic);
     match topic.strip_prefix('+') {
         Some("") => key.fill(0),
-        Some(_) => key[..FIRST].fill(0),
+        Some(_) => key[..ZERO_PREFIX].fill(0),
         None => {}
     }
     key

@@ -7,11 +7,11 @@ use hashbrown::HashMap;
 use mqtt::message::SharedMessage;
 use mqtt::{MessageId, PacketId, Qos};
 
-use super::lanes::PooledConnection;
 use super::plan::{mid, topic_key};
+use super::pool::PooledConnection;
 use super::server::{Fault, Server};
 use super::statement::{Row, Statement, Value, int, signed};
-use super::{Sql, rows};
+use super::{Sql, take_rows};
 use crate::backend::{Delayed, Page, Retained, SessionHead, Stored, Waiting};
 use crate::format;
 use crate::format::{decode_delayed, decode_retained};
@@ -31,7 +31,7 @@ const RECEIVED: &str = "SELECT sid, packet_id FROM brokerd_received WHERE sid BE
 const RETAINED: &str = "SELECT topic, body FROM brokerd_retained WHERE topic_hash > ? ORDER BY topic_hash LIMIT ?";
 const DELAYED: &str = "SELECT mid, body FROM brokerd_delayed WHERE mid > ? ORDER BY mid LIMIT ?";
 
-const WITH_QUEUES: usize = 100;
+const MAX_WITH_QUEUES: usize = 100;
 
 /// Deliveries of sessions, and packet identifiers without a PUBREL.
 pub(super) type Unfinished = HashMap<Sid, (Vec<Waiting>, Vec<PacketId>), RandomState>;
@@ -51,23 +51,23 @@ impl<S: Server> Sql<S> {
         // A page with only unreadable records is not the end of the queue.
         while page.is_empty() && max_n > 0 {
             let values = vec![int(sid.0), int(after), int(max_n as u64), int(max_bytes.max(1) as u64)];
-            let reply = connection.one(Statement::Text(FETCH, values)).await?;
+            let reply = connection.query(Statement::Text(FETCH, values)).await?;
             let Some(last) = reply.rows.last() else { break };
             after = last.int(0);
             for row in reply.rows {
-                match stored(&row, &mut bodies) {
+                match decode_stored(&row, &mut bodies) {
                     Some(stored) => {
                         bytes += stored.message.heap_size();
                         page.push(stored);
                     }
-                    None => self.suspect("queue", &row),
+                    None => self.report_corrupt("queue", &row),
                 }
                 if bytes >= max_bytes {
                     break;
                 }
             }
         }
-        connection.done();
+        connection.release();
         Ok(page)
     }
 
@@ -77,11 +77,11 @@ impl<S: Server> Sql<S> {
         limit: usize,
         with_queues: bool,
     ) -> Result<Page<SessionHead, Sid>, Fault> {
-        let limit = if with_queues { limit.min(WITH_QUEUES) } else { limit };
+        let limit = if with_queues { limit.min(MAX_WITH_QUEUES) } else { limit };
         let mut connection = self.pool.reader().await?;
         let values = vec![int(after.unwrap_or_default().0), int(limit as u64)];
-        let reply = connection.one(Statement::Text(SESSIONS, values)).await?;
-        let mut items: Vec<SessionHead> = reply.rows.iter().filter_map(|row| self.head(row)).collect();
+        let reply = connection.query(Statement::Text(SESSIONS, values)).await?;
+        let mut items: Vec<SessionHead> = reply.rows.iter().filter_map(|row| self.parse_head(row)).collect();
         let last = reply.rows.last().map(|row| row.int(0));
         if let (Some(first), Some(last), true) = (reply.rows.first(), last, with_queues) {
             let mut unfinished = self.unfinished(&mut connection, signed(first.int(0)), signed(last)).await?;
@@ -89,18 +89,18 @@ impl<S: Server> Sql<S> {
                 (item.queue, item.received) = unfinished.remove(&item.sid).unwrap_or_default();
             }
         }
-        connection.done();
+        connection.release();
         Ok(Page { items, next: last.filter(|_| reply.rows.len() >= limit).map(Sid) })
     }
 
-    fn head(&self, row: &Row) -> Option<SessionHead> {
+    fn parse_head(&self, row: &Row) -> Option<SessionHead> {
         let (Some(client_id), Some(node)) = (row.text(1), row.text(3)) else {
-            self.suspect("session", row);
+            self.report_corrupt("session", row);
             return None;
         };
         let record = row.bytes(4).and_then(|body| format::decode_session(body).ok());
         if record.is_none() && row.bytes(4).is_some() {
-            self.suspect("record", row);
+            self.report_corrupt("record", row);
         }
         let (sid, epoch) = (Sid(row.int(0)), row.int(2));
         Some(SessionHead { sid, client_id, epoch, node, record, queue: Vec::new(), received: Vec::new() })
@@ -117,12 +117,12 @@ impl<S: Server> Sql<S> {
         let mut replies = connection.run(&[ask(WAITING), ask(IN_FLIGHT), ask(RECEIVED)]).await?;
         let mut found = Unfinished::default();
         let mut sent: HashMap<(Sid, u64), (PacketId, bool), RandomState> = HashMap::default();
-        for row in rows(&mut replies, 1) {
+        for row in take_rows(&mut replies, 1) {
             if let Some(id) = packet_id(row.int(2)) {
                 sent.insert((Sid(row.int(0)), row.int(1)), (id, row.int(3) != 0));
             }
         }
-        for row in rows(&mut replies, 0) {
+        for row in take_rows(&mut replies, 0) {
             let (sid, seq) = (Sid(row.int(0)), row.int(1));
             let packet_id = sent.remove(&(sid, seq)).map(|(id, _)| id);
             let Some(qos) = Qos::from_bits(row.int(2) as u8) else { continue };
@@ -138,7 +138,7 @@ impl<S: Server> Sql<S> {
             let (qos, packet_id) = (Qos::ExactlyOnce, Some(packet_id));
             queue.insert(at, Waiting { seq, qos, size: 0, expires_at: None, packet_id, is_released: true });
         }
-        for row in rows(&mut replies, 2) {
+        for row in take_rows(&mut replies, 2) {
             found.entry(Sid(row.int(0))).or_default().1.extend(packet_id(row.int(1)));
         }
         Ok(found)
@@ -152,7 +152,7 @@ impl<S: Server> Sql<S> {
         let after = after.map(|topic| topic_key(topic).to_vec()).unwrap_or_default();
         let rows = self.scan(RETAINED, after, limit).await?;
         let decode = |row: &Row| decode_retained(row.bytes(0)?, row.bytes(1)?).ok();
-        let items = self.decoded("retained", &rows, decode);
+        let items = self.decode_rows("retained", &rows, decode);
         let next = rows.last().filter(|_| rows.len() >= limit).and_then(|row| row.text(0));
         Ok(Page { items, next })
     }
@@ -163,7 +163,7 @@ impl<S: Server> Sql<S> {
         limit: usize,
     ) -> Result<Page<Delayed, MessageId>, Fault> {
         let rows = self.scan(DELAYED, after.map(mid).unwrap_or_default(), limit).await?;
-        let items = self.decoded("delayed", &rows, |row| decode_delayed(row.bytes(0)?, row.bytes(1)?).ok());
+        let items = self.decode_rows("delayed", &rows, |row| decode_delayed(row.bytes(0)?, row.bytes(1)?).ok());
         let id = |row: &Row| format::decode_id(&mut format::Reader::new(row.bytes(0)?)).ok();
         let next = rows.last().filter(|_| rows.len() >= limit).and_then(id);
         Ok(Page { items, next })
@@ -171,15 +171,15 @@ impl<S: Server> Sql<S> {
 
     async fn scan(&self, text: &'static str, after: Vec<u8>, limit: usize) -> Result<Vec<Row>, Fault> {
         let mut connection = self.pool.reader().await?;
-        let reply = connection.one(Statement::Text(text, vec![Value::Bytes(after), int(limit as u64)])).await?;
-        connection.done();
+        let reply = connection.query(Statement::Text(text, vec![Value::Bytes(after), int(limit as u64)])).await?;
+        connection.release();
         Ok(reply.rows)
     }
 
-    fn decoded<T>(&self, table: &str, rows: &[Row], decode: impl Fn(&Row) -> Option<T>) -> Vec<T> {
+    fn decode_rows<T>(&self, table: &str, rows: &[Row], decode: impl Fn(&Row) -> Option<T>) -> Vec<T> {
         let one = |row| {
             decode(row).or_else(|| {
-                self.suspect(table, row);
+                self.report_corrupt(table, row);
                 None
             })
         };
@@ -188,7 +188,7 @@ impl<S: Server> Sql<S> {
 }
 
 /// `None` if the entry or its message is unreadable.
-fn stored(row: &Row, bodies: &mut Bodies) -> Option<Stored> {
+fn decode_stored(row: &Row, bodies: &mut Bodies) -> Option<Stored> {
     let entry = format::decode_entry(row.bytes(1)?).ok()?;
     let message = match &entry.body {
         Body::Inline(message) => message.clone(),

@@ -2,15 +2,15 @@
 
 use super::Sql;
 use super::server::{Fault, Server};
-use super::statement::{Column, Known, Reply, Statement, Table, signed};
+use super::statement::{Column, OnConflict, Reply, Statement, Table, signed};
 
 const VERSION: u64 = 1;
 
-static VERSIONS: Table = Table { name: "brokerd_version", key: &["version"], rest: &[] };
+static VERSIONS: Table = Table { name: "brokerd_version", key: &["version"], columns: &[] };
 
 impl<S: Server> Sql<S> {
     /// Each step may be repeated, even by several nodes at once.
-    pub(super) async fn make_tables(&self) -> Result<(), Fault> {
+    pub(super) async fn create_tables(&self) -> Result<(), Fault> {
         let mut connection = self.pool.writer().await;
         let statement = |text| Statement::Text(text, Vec::new());
         let lock: Vec<_> = S::LOCK.iter().copied().map(statement).collect();
@@ -28,17 +28,17 @@ impl<S: Server> Sql<S> {
             }
         };
         connection
-            .one(statement("CREATE TABLE IF NOT EXISTS brokerd_version (version int NOT NULL PRIMARY KEY)"))
+            .query(statement("CREATE TABLE IF NOT EXISTS brokerd_version (version int NOT NULL PRIMARY KEY)"))
             .await?;
-        let known = connection.one(statement("SELECT version FROM brokerd_version")).await?;
+        let known = connection.query(statement("SELECT version FROM brokerd_version")).await?;
         match version(&known) {
             None => {
                 for table in S::TABLES {
-                    connection.one(statement(table)).await?;
+                    connection.query(statement(table)).await?;
                 }
                 // Written last, so that an interrupted start is repeated.
                 let version = Column::Ints(vec![Some(signed(VERSION))]);
-                connection.one(Statement::Insert(&VERSIONS, Known::Stays, vec![version])).await?;
+                connection.query(Statement::Insert(&VERSIONS, OnConflict::Keep, vec![version])).await?;
             }
             Some(VERSION) => {}
             Some(other) => {
@@ -48,9 +48,9 @@ impl<S: Server> Sql<S> {
             }
         }
         if is_locked {
-            connection.one(statement(S::UNLOCK)).await?;
+            connection.query(statement(S::UNLOCK)).await?;
         }
-        connection.done();
+        connection.release();
         Ok(())
     }
 }

@@ -48,12 +48,12 @@ pub(crate) trait Server: std::fmt::Debug + Send + Sync + 'static {
     type Link: Link;
     const NAME: &'static str;
     /// Returns the identity of the server, and whether it accepts changes (1) or not (0).
-    const WHO: &'static str;
+    const IDENTIFY: &'static str;
     /// Raises the next session id above the clock in microseconds, within a transaction. A new primary may not know the
     /// last ids.
-    const RAISE: &'static [&'static str];
+    const RAISE_SID: &'static [&'static str];
     /// Returns a row for each setting that may cause the loss of acknowledged changes.
-    const LACKS: &'static str;
+    const UNSAFE_SETTINGS: &'static str;
     /// Waits until no other node is creating tables.
     const LOCK: &'static [&'static str];
     /// Whether creating tables requires the lock. If not, the lock still serves nodes of older versions, which rely on
@@ -72,7 +72,7 @@ pub(crate) trait Link: std::fmt::Debug + Send + 'static {
     async fn run(&mut self, statements: &[Statement]) -> Result<Vec<Reply>, Fault>;
 
     /// Whether the connection is known to be closed.
-    fn is_gone(&self) -> bool {
+    fn is_closed(&self) -> bool {
         false
     }
 }

@@ -4,31 +4,31 @@
 pub(crate) struct Table {
     pub(crate) name: &'static str,
     pub(crate) key: &'static [&'static str],
-    pub(crate) rest: &'static [&'static str],
+    pub(crate) columns: &'static [&'static str],
 }
 
 /// Queue entries. `size` counts for limits, and `mid` refers to a shared message.
 pub(crate) static QUEUE: Table =
-    Table { name: "brokerd_queue", key: &["sid", "seq"], rest: &["qos", "size", "expires_at", "mid", "body"] };
+    Table { name: "brokerd_queue", key: &["sid", "seq"], columns: &["qos", "size", "expires_at", "mid", "body"] };
 pub(crate) static FLIGHT: Table =
-    Table { name: "brokerd_flight", key: &["sid", "seq"], rest: &["packet_id", "released"] };
+    Table { name: "brokerd_flight", key: &["sid", "seq"], columns: &["packet_id", "released"] };
 /// QoS 2 packet identifiers from the client without a PUBREL.
-pub(crate) static RECEIVED: Table = Table { name: "brokerd_received", key: &["sid", "packet_id"], rest: &[] };
-pub(crate) static MESSAGE: Table = Table { name: "brokerd_message", key: &["mid"], rest: &["body"] };
+pub(crate) static RECEIVED: Table = Table { name: "brokerd_received", key: &["sid", "packet_id"], columns: &[] };
+pub(crate) static MESSAGE: Table = Table { name: "brokerd_message", key: &["mid"], columns: &["body"] };
 /// The owners of sessions. `client` is the hash of `client_id`, which may be too long for an index. The server assigns
 /// `sid`.
 pub(crate) static SESSION: Table =
-    Table { name: "brokerd_session", key: &["client"], rest: &["client_id", "epoch", "node"] };
+    Table { name: "brokerd_session", key: &["client"], columns: &["client_id", "epoch", "node"] };
 /// The same rows, with `sid` as key.
-pub(crate) static SESSION_BY_SID: Table = Table { name: "brokerd_session", key: &["sid"], rest: &[] };
+pub(crate) static SESSION_BY_SID: Table = Table { name: "brokerd_session", key: &["sid"], columns: &[] };
 /// Saved sessions. They have their own table, so that saving one does not wait for readers of its epoch.
-pub(crate) static RECORD: Table = Table { name: "brokerd_record", key: &["sid"], rest: &["ends_at", "body"] };
+pub(crate) static RECORD: Table = Table { name: "brokerd_record", key: &["sid"], columns: &["ends_at", "body"] };
 /// Ended sessions with remaining rows.
-pub(crate) static GARBAGE: Table = Table { name: "brokerd_garbage", key: &["sid"], rest: &[] };
+pub(crate) static GARBAGE: Table = Table { name: "brokerd_garbage", key: &["sid"], columns: &[] };
 /// Retained messages. `topic_hash` is a hash for the same reason as `client`.
 pub(crate) static RETAINED: Table =
-    Table { name: "brokerd_retained", key: &["topic_hash"], rest: &["topic", "body", "stamp"] };
-pub(crate) static DELAYED: Table = Table { name: "brokerd_delayed", key: &["mid"], rest: &["body"] };
+    Table { name: "brokerd_retained", key: &["topic_hash"], columns: &["topic", "body", "stamp"] };
+pub(crate) static DELAYED: Table = Table { name: "brokerd_delayed", key: &["mid"], columns: &["body"] };
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Value {
@@ -54,11 +54,11 @@ impl Column {
 
 /// The handling of a row whose key already exists.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Known {
-    Stays,
-    Goes,
+pub(crate) enum OnConflict {
+    Keep,
+    Replace,
     /// The new row replaces the old one, unless the new `stamp` is older.
-    GoesUnlessLater,
+    KeepNewer,
 }
 
 /// In texts, `{now}` stands for the server's clock in milliseconds, and `?` for the next value.
@@ -77,7 +77,7 @@ pub(crate) enum Statement {
     Clients(Column),
     /// Renews messages that are older than this number of milliseconds.
     Touch(Column, i64),
-    Insert(&'static Table, Known, Vec<Column>),
+    Insert(&'static Table, OnConflict, Vec<Column>),
     Delete(&'static Table, Vec<Column>),
     /// Each range has a session, a first and a last number.
     DeleteRanges(&'static Table, Vec<Column>),

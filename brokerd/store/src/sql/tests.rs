@@ -30,27 +30,27 @@ fn plan(ops: &[Op]) -> Plan {
 }
 
 /// Whether an entry is deleted, and whether it is inserted.
-fn fate(plan: &Plan, seq: i64) -> (bool, bool) {
-    plan.queue.get(&(7, seq)).map_or((false, false), |change| (change.goes, change.comes.is_some()))
+fn row_change(plan: &Plan, seq: i64) -> (bool, bool) {
+    plan.queue.get(&(7, seq)).map_or((false, false), |change| (change.deletes, change.insert.is_some()))
 }
 
 #[test]
-fn what_comes_later_in_a_batch_wins() {
-    assert_eq!(fate(&plan(&[enqueue(1)]), 1), (false, true));
-    assert_eq!(fate(&plan(&[enqueue(1), ack(1)]), 1), (true, false));
-    assert_eq!(fate(&plan(&[enqueue(1), ack(1), enqueue(1)]), 1), (true, true));
+fn later_op_in_a_batch_wins() {
+    assert_eq!(row_change(&plan(&[enqueue(1)]), 1), (false, true));
+    assert_eq!(row_change(&plan(&[enqueue(1), ack(1)]), 1), (true, false));
+    assert_eq!(row_change(&plan(&[enqueue(1), ack(1), enqueue(1)]), 1), (true, true));
     let range = Op::AckRange { sid: SID, epoch: 3, first: 1, last: 5 };
     let all = plan(&[enqueue(2), enqueue(6), range, enqueue(7)]);
-    assert_eq!([2, 6, 7].map(|seq| fate(&all, seq)), [(true, false), (false, true), (false, true)]);
+    assert_eq!([2, 6, 7].map(|seq| row_change(&all, seq)), [(true, false), (false, true), (false, true)]);
     assert_eq!(all.ranges.iter().copied().collect::<Vec<_>>(), [(7, 1, 5)]);
     let released = Op::Released { sid: SID, epoch: 3, seq: 1, packet_id: PacketId::new(9).unwrap() };
     let released = plan(&[enqueue(1), released]);
-    assert_eq!(fate(&released, 1), (true, false));
-    assert_eq!(released.flight[&(7, 1)].comes, Some((9, true)));
+    assert_eq!(row_change(&released, 1), (true, false));
+    assert_eq!(released.flight[&(7, 1)].insert, Some((9, true)));
 }
 
 #[test]
-fn a_session_that_is_dropped_takes_nothing_more() {
+fn dropped_session_refuses_later_ops() {
     let mut owners: Owners = [(SID, Owner { epoch: 3, is_ours: true })].into_iter().collect();
     let mut plan = Plan::default();
     let outcome = plan.add(&[Op::DropSession { sid: SID, epoch: 3 }, enqueue(1)], &mut owners);

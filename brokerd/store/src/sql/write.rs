@@ -2,8 +2,8 @@
 
 use super::plan::{Change, Plan, stamp_bytes};
 use super::statement::{
-    Column, DELAYED, FLIGHT, GARBAGE, Known, MESSAGE, QUEUE, RECEIVED, RECORD, RETAINED, SESSION_BY_SID, Statement,
-    Table,
+    Column, DELAYED, FLIGHT, GARBAGE, MESSAGE, OnConflict, QUEUE, RECEIVED, RECORD, RETAINED, SESSION_BY_SID,
+    Statement, Table,
 };
 
 type Blob = Option<Vec<u8>>;
@@ -20,10 +20,10 @@ impl Plan {
     }
 
     fn removals(&self, out: &mut Vec<Statement>) {
-        delete(&QUEUE, pairs(going(&self.queue)), out);
-        delete(&FLIGHT, pairs(going(&self.flight)), out);
-        delete(&RECEIVED, pairs(going(&self.received)), out);
-        delete(&DELAYED, vec![blobs(going(&self.delayed).map(|mid| mid.to_vec()))], out);
+        delete(&QUEUE, key_columns(deleted_keys(&self.queue)), out);
+        delete(&FLIGHT, key_columns(deleted_keys(&self.flight)), out);
+        delete(&RECEIVED, key_columns(deleted_keys(&self.received)), out);
+        delete(&DELAYED, vec![blobs(deleted_keys(&self.delayed).map(|mid| mid.to_vec()))], out);
         if !self.ranges.is_empty() {
             let column = |pick: fn(&(i64, i64, i64)) -> i64| ints(self.ranges.iter().map(pick));
             let ranges = || vec![column(|one| one.0), column(|one| one.1), column(|one| one.2)];
@@ -46,43 +46,43 @@ impl Plan {
         }
         let mids = || blobs(self.messages.keys().map(|mid| mid.to_vec()));
         out.push(Statement::Touch(mids(), half_age));
-        out.push(Statement::Insert(&MESSAGE, Known::Stays, vec![mids(), blobs(self.messages.values().cloned())]));
+        out.push(Statement::Insert(&MESSAGE, OnConflict::Keep, vec![mids(), blobs(self.messages.values().cloned())]));
         Some(out.len() - 1)
     }
 
     fn additions(self, out: &mut Vec<Statement>) {
-        let queue: Vec<_> = self.queue.into_iter().filter_map(|(key, change)| Some((key, change.comes?))).collect();
+        let queue: Vec<_> = self.queue.into_iter().filter_map(|(key, change)| Some((key, change.insert?))).collect();
         if !queue.is_empty() {
-            let mut columns = pairs(queue.iter().map(|(key, _)| key));
+            let mut columns = key_columns(queue.iter().map(|(key, _)| key));
             columns.push(ints(queue.iter().map(|(_, row)| row.qos)));
             columns.push(ints(queue.iter().map(|(_, row)| row.size)));
             columns.push(Column::Ints(queue.iter().map(|(_, row)| row.expires_at).collect()));
             let (mids, bodies): (Vec<Blob>, Vec<Blob>) =
                 queue.into_iter().map(|(_, row)| (row.mid, Some(row.body))).unzip();
             columns.extend([Column::Blobs(mids), Column::Blobs(bodies)]);
-            insert(&QUEUE, Known::Stays, columns, out);
+            insert(&QUEUE, OnConflict::Keep, columns, out);
         }
-        let flight = || self.flight.iter().filter_map(|(key, change)| Some((key, change.comes?)));
-        let mut columns = pairs(flight().map(|(key, _)| key));
+        let flight = || self.flight.iter().filter_map(|(key, change)| Some((key, change.insert?)));
+        let mut columns = key_columns(flight().map(|(key, _)| key));
         columns.push(ints(flight().map(|(_, (packet_id, _))| packet_id)));
         columns.push(ints(flight().map(|(_, (_, is_released))| i64::from(is_released))));
-        insert(&FLIGHT, Known::Goes, columns, out);
-        let received = self.received.iter().filter_map(|(key, change)| change.comes.map(|()| key));
-        insert(&RECEIVED, Known::Stays, pairs(received), out);
+        insert(&FLIGHT, OnConflict::Replace, columns, out);
+        let received = self.received.iter().filter_map(|(key, change)| change.insert.map(|()| key));
+        insert(&RECEIVED, OnConflict::Keep, key_columns(received), out);
         let mut columns = vec![ints(self.records.keys().copied())];
         columns.push(Column::Ints(self.records.values().map(|record| record.ends_at).collect()));
         columns.push(blobs(self.records.into_values().map(|record| record.body)));
-        insert(&RECORD, Known::Goes, columns, out);
+        insert(&RECORD, OnConflict::Replace, columns, out);
         let retained: Vec<_> = self.retained.into_iter().filter_map(|(hash, one)| Some((hash, one.put?))).collect();
         let mut columns = vec![blobs(retained.iter().map(|(hash, _)| hash.to_vec()))];
         columns.push(blobs(retained.iter().map(|(_, row)| row.topic.as_bytes().to_vec())));
         let stamps = blobs(retained.iter().map(|(_, row)| stamp_bytes(row.stamp)));
         columns.push(blobs(retained.into_iter().map(|(_, row)| row.body)));
         columns.push(stamps);
-        insert(&RETAINED, Known::GoesUnlessLater, columns, out);
+        insert(&RETAINED, OnConflict::KeepNewer, columns, out);
         let (mids, bodies): (Vec<Blob>, Vec<Blob>) =
-            self.delayed.into_iter().filter_map(|(mid, one)| Some((Some(mid.to_vec()), Some(one.comes?)))).unzip();
-        insert(&DELAYED, Known::Goes, vec![Column::Blobs(mids), Column::Blobs(bodies)], out);
+            self.delayed.into_iter().filter_map(|(mid, one)| Some((Some(mid.to_vec()), Some(one.insert?)))).unzip();
+        insert(&DELAYED, OnConflict::Replace, vec![Column::Blobs(mids), Column::Blobs(bodies)], out);
     }
 }
 
@@ -94,11 +94,11 @@ pub(super) fn drop_sessions(sids: impl Iterator<Item = i64>, out: &mut Vec<State
     }
     out.push(Statement::Delete(&SESSION_BY_SID, vec![sids.clone()]));
     out.push(Statement::Delete(&RECORD, vec![sids.clone()]));
-    out.push(Statement::Insert(&GARBAGE, Known::Stays, vec![sids]));
+    out.push(Statement::Insert(&GARBAGE, OnConflict::Keep, vec![sids]));
 }
 
-fn going<K, T>(changes: &std::collections::BTreeMap<K, Change<T>>) -> impl Iterator<Item = &K> + Clone {
-    changes.iter().filter(|(_, change)| change.goes).map(|(key, _)| key)
+fn deleted_keys<K, T>(changes: &std::collections::BTreeMap<K, Change<T>>) -> impl Iterator<Item = &K> + Clone {
+    changes.iter().filter(|(_, change)| change.deletes).map(|(key, _)| key)
 }
 
 fn delete(from: &'static Table, columns: Vec<Column>, out: &mut Vec<Statement>) {
@@ -107,13 +107,13 @@ fn delete(from: &'static Table, columns: Vec<Column>, out: &mut Vec<Statement>) 
     }
 }
 
-fn insert(into: &'static Table, known: Known, columns: Vec<Column>, out: &mut Vec<Statement>) {
+fn insert(into: &'static Table, known: OnConflict, columns: Vec<Column>, out: &mut Vec<Statement>) {
     if columns.first().is_some_and(|column| column.len() > 0) {
         out.push(Statement::Insert(into, known, columns));
     }
 }
 
-fn pairs<'a>(keys: impl Iterator<Item = &'a (i64, i64)>) -> Vec<Column> {
+fn key_columns<'a>(keys: impl Iterator<Item = &'a (i64, i64)>) -> Vec<Column> {
     let (first, second): (Vec<_>, Vec<_>) = keys.map(|(first, second)| (Some(*first), Some(*second))).unzip();
     vec![Column::Ints(first), Column::Ints(second)]
 }

@@ -14,7 +14,7 @@ use crate::sql;
 const WAIT_LIMIT: std::time::Duration = std::time::Duration::from_secs(20);
 
 /// Repeats a request like the committer, while the server is unavailable.
-pub(crate) async fn again<T>(mut ask: impl AsyncFnMut() -> Result<T, StoreError>) -> T {
+pub(crate) async fn retry<T>(mut ask: impl AsyncFnMut() -> Result<T, StoreError>) -> T {
     for _ in 0..10 {
         match ask().await {
             Err(StoreError::Unavailable(_)) => {}
@@ -25,28 +25,25 @@ pub(crate) async fn again<T>(mut ask: impl AsyncFnMut() -> Result<T, StoreError>
 }
 
 /// After a failover, results from older connections do not count.
-pub(crate) async fn what_only_the_server_of_before_does_not_have_is_found<S: Replicated>(
-    mut pair: Pair<S>,
-    backend: Arc<dyn Backend>,
-) {
+pub(crate) async fn assert_reads_follow_failover<S: Replicated>(mut pair: Pair<S>, backend: Arc<dyn Backend>) {
     let sid = backend.claim(&claim("one")).await.unwrap().sid;
     backend.apply(&[&[enqueue(sid, 1)]], true).await.unwrap();
     assert_eq!(queue(&backend, sid).await, [1], "there is a connection for reads");
     pair.fail_over(Demoted::IsCutOff);
-    again(async || backend.apply(&[&[enqueue(sid, 2)]], true).await).await;
-    let found = again(async || backend.fetch(sid, 0, 10, usize::MAX).await).await;
+    retry(async || backend.apply(&[&[enqueue(sid, 2)]], true).await).await;
+    let found = retry(async || backend.fetch(sid, 0, 10, usize::MAX).await).await;
     assert_eq!(found.iter().map(|one| one.seq).collect::<Vec<_>>(), [1, 2]);
-    let two = again(async || backend.claim(&claim("two")).await).await.sid;
-    let heads = again(async || backend.scan_sessions(None, 10, false).await).await.items;
+    let two = retry(async || backend.claim(&claim("two")).await).await.sid;
+    let heads = retry(async || backend.scan_sessions(None, 10, false).await).await.items;
     assert_eq!(heads.iter().map(|head| head.sid).collect::<Vec<_>>(), [sid, two]);
 }
 
-async fn fails_over<S: Replicated>(pair: Pair<S>, server: impl Fn(&S) -> &Server) {
+async fn check_failover<S: Replicated>(pair: Pair<S>, server: impl Fn(&S) -> &Server) {
     let settings = sql::settings(server(pair.primary()));
     let timeout = std::time::Duration::from_secs(1);
     let settings = ServerSettings { address: pair.socket().display().to_string(), timeout, ..settings };
     let backend = sql::open(settings).await.unwrap();
-    what_only_the_server_of_before_does_not_have_is_found(pair, backend).await;
+    assert_reads_follow_failover(pair, backend).await;
 }
 
 /// After a lost answer, a repeated change may find its work done. It must still wait for the replica.
@@ -79,18 +76,18 @@ async fn retried_change_waits_for_mariadb_replica() {
 
 #[tokio::test]
 #[ignore = "long: `tests/run failover` runs it"]
-async fn what_only_the_postgres_of_before_does_not_have_is_found() {
-    fails_over(Pair::start(), |primary: &Postgres| &primary.0).await;
+async fn postgres_reads_follow_failover() {
+    check_failover(Pair::start(), |primary: &Postgres| &primary.0).await;
 }
 
 #[tokio::test]
 #[ignore = "long: `tests/run failover` runs it"]
-async fn what_only_the_mariadb_of_before_does_not_have_is_found() {
-    fails_over(Pair::start(), |primary: &Mariadb| &primary.0).await;
+async fn mariadb_reads_follow_failover() {
+    check_failover(Pair::start(), |primary: &Mariadb| &primary.0).await;
 }
 
 /// `switch` changes the server as an administrator would. The server may apply the change a little later.
-async fn only_reads(kind: Kind, switch: impl Fn(&Server, bool)) {
+async fn check_read_only(kind: Kind, switch: impl Fn(&Server, bool)) {
     let server = Server::start(kind);
     let settings = sql::settings(&server);
     let backend = sql::open(settings.clone()).await.unwrap();
@@ -119,18 +116,19 @@ async fn only_reads(kind: Kind, switch: impl Fn(&Server, bool)) {
 
 #[tokio::test]
 #[ignore = "long: `tests/run failover` runs it"]
-async fn a_postgres_that_only_reads_is_waited_for() {
+async fn read_only_postgres_is_retried() {
     let switch = |server: &Server, is_on| {
         assert!(server.ask(&format!("ALTER SYSTEM SET default_transaction_read_only = {is_on}")));
         assert!(server.ask("SELECT pg_reload_conf()"));
     };
-    only_reads(Kind::Postgres, switch).await;
+    check_read_only(Kind::Postgres, switch).await;
 }
 
 #[tokio::test]
 #[ignore = "long: `tests/run failover` runs it"]
-async fn a_mariadb_that_only_reads_is_waited_for() {
-    only_reads(Kind::Mariadb, |server, is_on| assert!(server.ask(&format!("SET GLOBAL read_only = {is_on}")))).await;
+async fn read_only_mariadb_is_retried() {
+    check_read_only(Kind::Mariadb, |server, is_on| assert!(server.ask(&format!("SET GLOBAL read_only = {is_on}"))))
+        .await;
 }
 
 #[tokio::test]
@@ -154,7 +152,7 @@ async fn idle_closed_connections_are_replaced() {
 
 #[tokio::test]
 #[ignore = "long: `tests/run failover` runs it"]
-async fn a_server_gives_numbers_of_sessions_that_none_before_it_gave() {
+async fn session_ids_exceed_those_of_earlier_servers() {
     for kind in [Kind::Postgres, Kind::Mariadb] {
         let server = Server::start(kind);
         let settings = sql::settings(&server);

@@ -130,7 +130,7 @@ async fn huge_redis_answer_is_not_read() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn pauses_grow_to_their_limit_and_end_with_a_success() {
+async fn backoff_grows_and_resets_on_success() {
     for (max_pause, wanted) in [(None, [1000, 1000]), (Some(Duration::from_secs(60)), [1600, 3200])] {
         let (backoff, mut pauses, mut last) = (Backoff::new(), Vec::new(), Instant::now());
         while pauses.len() < 7 {

@@ -1,11 +1,11 @@
 //! The server stores must fulfil the contract of all stores, and keep acknowledged changes through every failure.
 #![allow(clippy::unwrap_used, clippy::expect_used, missing_docs)]
 
-mod between;
 mod failover;
 mod lookup;
 mod mysql;
 mod postgres;
+mod proxies;
 mod redis;
 mod relay;
 mod sql;

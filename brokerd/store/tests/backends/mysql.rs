@@ -16,13 +16,13 @@ fn mysql_killed_under_load_loses_nothing() {
 }
 
 #[test]
-fn many_nodes_may_make_the_tables_of_mysql_at_once() {
+fn mysql_tables_are_created_concurrently() {
     sql::start_at_once(&Server::start(Kind::Mariadb));
 }
 
 #[test]
-fn only_the_right_certificate_of_mysql_is_believed() {
-    sql::only_the_right_certificate_is_believed(Kind::Mariadb);
+fn mysql_certificate_is_verified() {
+    sql::assert_certificate_is_verified(Kind::Mariadb);
 }
 
 #[tokio::test]

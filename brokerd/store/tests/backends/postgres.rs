@@ -15,11 +15,11 @@ fn postgres_killed_under_load_loses_nothing() {
 }
 
 #[test]
-fn many_nodes_may_make_the_tables_of_postgres_at_once() {
+fn postgres_tables_are_created_concurrently() {
     sql::start_at_once(&Server::start(Kind::Postgres));
 }
 
 #[test]
-fn only_the_right_certificate_of_postgres_is_believed() {
-    sql::only_the_right_certificate_is_believed(Kind::Postgres);
+fn postgres_certificate_is_verified() {
+    sql::assert_certificate_is_verified(Kind::Postgres);
 }

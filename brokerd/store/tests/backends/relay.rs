@@ -29,7 +29,7 @@ impl Relay {
         task.spawn(async move {
             let mut connections = JoinSet::new();
             while let Ok((client, _)) = listener.accept().await {
-                connections.spawn(pass(client, server.clone(), known.clone()));
+                connections.spawn(forward(client, server.clone(), known.clone()));
             }
         });
         Self { directory, name, rule, _task: task }
@@ -52,7 +52,7 @@ impl Relay {
     }
 }
 
-async fn pass(mut client: UnixStream, server: PathBuf, rule: Arc<Mutex<Rule>>) -> Option<()> {
+async fn forward(mut client: UnixStream, server: PathBuf, rule: Arc<Mutex<Rule>>) -> Option<()> {
     let mut server = UnixStream::connect(server).await.ok()?;
     let (mut asked, mut answered) = (vec![0; 64 << 10], vec![0; 64 << 10]);
     loop {

@@ -79,15 +79,15 @@ pub(crate) fn enqueue_bytes(sid: Sid, seq: u64, payload: &[u8]) -> Op {
 
 /// Publishes from four tasks while the server is killed and restarted three times.
 pub(crate) fn kill_under_load(server: &Server) {
-    const SIDES: usize = 4;
+    const PUBLISHERS: usize = 4;
     let runtime = runtime();
     let opened = settings(server);
     let backend = runtime.block_on(open(opened)).unwrap();
     let patient = Settings { timeout: Duration::from_secs(60), ..Settings::default() };
     let store = Arc::new(Store::remote(backend, patient, runtime.handle()));
-    let acknowledged: Arc<Vec<AtomicU64>> = Arc::new((0..SIDES).map(|_| AtomicU64::new(0)).collect());
+    let acknowledged: Arc<Vec<AtomicU64>> = Arc::new((0..PUBLISHERS).map(|_| AtomicU64::new(0)).collect());
     let goal = Arc::new(AtomicU64::new(u64::MAX));
-    let sides: Vec<_> = (0..SIDES)
+    let sides: Vec<_> = (0..PUBLISHERS)
         .map(|side| runtime.spawn(publish(store.clone(), side, acknowledged.clone(), goal.clone())))
         .collect();
     let total = || acknowledged.iter().map(|one| one.load(Relaxed)).sum::<u64>();
@@ -142,7 +142,7 @@ fn pause() {
 }
 
 /// The untrusted certificate contains the server's name, but comes from another CA.
-pub(crate) fn only_the_right_certificate_is_believed(kind: Kind) {
+pub(crate) fn assert_certificate_is_verified(kind: Kind) {
     let own = rcgen::generate_simple_self_signed(vec!["127.0.0.1".into()]).unwrap();
     let other = rcgen::generate_simple_self_signed(vec!["127.0.0.1".into()]).unwrap();
     let (server, address) = Server::start_with_tls(kind, &own.cert.pem(), &own.signing_key.serialize_pem());

@@ -30,7 +30,7 @@ fn delayed() -> Delayed {
 }
 
 #[tokio::test]
-async fn a_directory_is_opened_once_at_a_time() {
+async fn second_open_finds_directory_locked() {
     let directory = tempfile::tempdir().unwrap();
     let first = store::disk(&settings(directory.path())).unwrap();
     let second = store::disk(&settings(directory.path())).unwrap_err();
@@ -58,7 +58,7 @@ async fn a_directory_that_cannot_be_written_is_named() {
 }
 
 #[tokio::test]
-async fn without_room_nothing_new_is_taken_and_all_else_is() {
+async fn full_disk_refuses_only_additions() {
     let directory = tempfile::tempdir().unwrap();
     let sid = {
         let store = store::disk(&settings(directory.path())).unwrap();
@@ -111,7 +111,7 @@ async fn size_on_disk_follows_the_files_without_a_commit() {
 }
 
 #[tokio::test]
-async fn what_was_submitted_is_there_when_the_store_was_dropped() {
+async fn drop_commits_queued_batches() {
     let directory = tempfile::tempdir().unwrap();
     let store = Store::embedded(store::disk(&settings(directory.path())).unwrap(), Settings::default()).unwrap();
     let sid = store.claim(claim()).await.unwrap().sid;

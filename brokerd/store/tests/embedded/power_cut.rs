@@ -11,7 +11,7 @@ use mqtt::{Message, Qos};
 use store::{Backend, Body, Claim, DiskSettings, Entry, Op, Sid, Stamp};
 
 const BATCHES: u64 = 40;
-const IN_BATCH: u64 = 10;
+const BATCH_SIZE: u64 = 10;
 const SECTOR: usize = 512;
 
 fn open(directory: &Path) -> Arc<dyn Backend> {
@@ -24,7 +24,7 @@ async fn claim(store: &Arc<dyn Backend>) -> Sid {
 }
 
 async fn write(store: &Arc<dyn Backend>, sid: Sid, batch: u64) {
-    let seqs = batch * IN_BATCH + 1..=(batch + 1) * IN_BATCH;
+    let seqs = batch * BATCH_SIZE + 1..=(batch + 1) * BATCH_SIZE;
     let enqueue = |seq: u64| {
         let message = Arc::new(Message::new("a/b", &[], &vec![seq as u8; (seq * 911 % 4000) as usize]));
         let (qos, body) = (Qos::AtLeastOnce, Body::Inline(message));
@@ -95,7 +95,7 @@ async fn before_and_after() -> (BTreeMap<PathBuf, Vec<u8>>, Vec<u8>, PathBuf) {
 }
 
 #[tokio::test]
-async fn a_write_that_a_power_cut_tore_is_there_whole_or_not_at_all() {
+async fn torn_write_is_atomic() {
     let (before, written, journal) = before_and_after().await;
     let synced = before[&journal].len();
     let mut random = 20_261_122u64;
@@ -125,8 +125,8 @@ async fn a_write_that_a_power_cut_tore_is_there_whole_or_not_at_all() {
         torn.insert(journal.clone(), bytes);
         let directory = restore(&torn);
         let found = seqs(directory.path()).await;
-        let all_but_last = (BATCHES - 1) * IN_BATCH;
-        let expected = if sectors.contains('0') { all_but_last } else { all_but_last + IN_BATCH };
+        let all_but_last = (BATCHES - 1) * BATCH_SIZE;
+        let expected = if sectors.contains('0') { all_but_last } else { all_but_last + BATCH_SIZE };
         assert!(found.iter().copied().eq(1..=expected), "sectors {sectors}: {expected} entries, not {found:?}");
         let again = seqs(directory.path()).await;
         assert_eq!(found, again, "sectors {sectors}: what was mended stays so");
@@ -141,7 +141,7 @@ async fn a_write_cut_off_at_any_byte_is_dropped() {
         let mut torn = before.clone();
         torn.insert(journal.clone(), written[..len].to_vec());
         let found = seqs(restore(&torn).path()).await;
-        assert_eq!(found.len() as u64, (BATCHES - 1) * IN_BATCH, "cut off after {} bytes", len - synced);
+        assert_eq!(found.len() as u64, (BATCHES - 1) * BATCH_SIZE, "cut off after {} bytes", len - synced);
     }
 }
 
@@ -153,9 +153,9 @@ async fn damaged_batch_is_set_aside_alone() {
     bytes[middle] ^= 0x55;
     let directory = restore(&files);
     let found = seqs(directory.path()).await;
-    let expected = ((BATCHES - 2) * IN_BATCH) as usize;
+    let expected = ((BATCHES - 2) * BATCH_SIZE) as usize;
     assert_eq!(found.len(), expected, "one batch is missing, and no more");
-    assert!(found.is_sorted() && found.last() == Some(&((BATCHES - 1) * IN_BATCH)));
+    assert!(found.is_sorted() && found.last() == Some(&((BATCHES - 1) * BATCH_SIZE)));
     let aside = std::fs::read_dir(directory.path().join("broken")).unwrap().count();
     assert_eq!(aside, 1, "what was broken is kept");
 }

@@ -24,16 +24,16 @@ fn main() -> std::io::Result<()> {
     let Arguments { reference, folder } = Arguments::parse();
     create_dir_all(&folder)?;
     if reference {
-        return pages().into_iter().try_for_each(|(name, page)| std::fs::write(folder.join(name), page));
+        return reference_pages().into_iter().try_for_each(|(name, page)| std::fs::write(folder.join(name), page));
     }
-    manuals(&folder)
+    write_man_pages(&folder)
 }
 
-fn pages() -> [(&'static str, String); 2] {
-    [("brokerctl.md", reference::commands(brokerctl::command_line())), ("metrics.md", reference::figures())]
+fn reference_pages() -> [(&'static str, String); 2] {
+    [("brokerctl.md", reference::commands_page(brokerctl::command_line())), ("metrics.md", reference::metrics_page())]
 }
 
-fn manuals(folder: &Path) -> std::io::Result<()> {
+fn write_man_pages(folder: &Path) -> std::io::Result<()> {
     for (name, command) in [("brokerd", brokerd::cli::Cli::command()), ("brokerctl", brokerctl::command_line())] {
         for shell in [Shell::Bash, Shell::Zsh, Shell::Fish] {
             generate_to(shell, &mut command.clone(), name, folder)?;
@@ -50,9 +50,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_reference_is_what_the_code_says() {
+    fn reference_pages_are_up_to_date() {
         let docs = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../../docs");
-        for (name, page) in pages() {
+        for (name, page) in reference_pages() {
             let written = std::fs::read_to_string(docs.join(name)).unwrap_or_default();
             assert!(written == page, "docs/{name} is old: cargo run -p manual -- --reference docs");
         }

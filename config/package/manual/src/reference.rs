@@ -7,26 +7,29 @@ use brokerd::metrics;
 use clap::{Arg, Command};
 
 /// `docs/brokerctl.md`.
-pub(crate) fn commands(mut command: Command) -> String {
+pub(crate) fn commands_page(mut command: Command) -> String {
     command.build();
     let mut page = String::from(
         "# brokerctl, command by command\n\n`--help` shows the same text, with examples. `cargo run -p manual -- --reference docs` generates \
          this page.\n\n## Options of every command\n",
     );
-    table(&mut page, &options(&command, Arg::is_global_set));
+    write_table(&mut page, &options(&command, Arg::is_global_set));
     let is_of_list = |arg: &Arg| ["filter", "sort", "columns", "watch"].contains(&arg.get_id().as_str());
-    let of_lists =
-        leaves(&command).into_iter().map(|leaf| options(leaf, is_of_list)).max_by_key(Vec::len).unwrap_or_default();
+    let of_lists = leaf_commands(&command)
+        .into_iter()
+        .map(|leaf| options(leaf, is_of_list))
+        .max_by_key(Vec::len)
+        .unwrap_or_default();
     page.push_str("\n## Options of every list\n");
-    table(&mut page, &of_lists);
+    write_table(&mut page, &of_lists);
     page.push_str("\n## Commands without a group\n");
-    section(&mut page, &mut command, "brokerctl", &of_lists, &[], &mut Vec::new());
+    write_section(&mut page, &mut command, "brokerctl", &of_lists, &[], &mut Vec::new());
     page
 }
 
 /// `shared` holds the options already listed for all commands of this section. `described` holds those already listed
 /// for an earlier command of this section.
-fn section(
+fn write_section(
     page: &mut String,
     command: &mut Command,
     path: &str,
@@ -43,32 +46,33 @@ fn section(
         if inner.has_subcommands() {
             described.clear();
             let _ = write!(page, "\n## {path}\n\n{}\n", about(inner)); // cannot fail for a `String`
-            let of_all = of_all(inner, of_lists, &shared);
+            let of_all = common_options(inner, of_lists, &shared);
             if !of_all.is_empty() {
                 page.push_str("\nAll of these commands take:\n");
-                table(page, &of_all);
+                write_table(page, &of_all);
                 shared.extend(of_all);
             }
         } else {
             let usage = inner.render_usage().to_string();
             let usage = usage.trim_start_matches("Usage: ").replace(" [OPTIONS]", "");
             let _ = write!(page, "\n**`{usage}`**: {}\n", about(inner));
-            let (lists, own): (Vec<_>, Vec<_>) = own(inner).into_iter().partition(|option| of_lists.contains(option));
+            let (lists, own): (Vec<_>, Vec<_>) =
+                local_options(inner).into_iter().partition(|option| of_lists.contains(option));
             if !lists.is_empty() {
                 page.push_str("\nTakes the [common list options](#options-of-every-list).\n");
             }
             let own = own.into_iter().filter(|option| !shared.contains(option));
             let (repeated, new): (Vec<_>, Vec<_>) = own.partition(|option| described.contains(option));
-            table(page, &new);
-            mention(page, &repeated);
+            write_table(page, &new);
+            write_also_takes(page, &repeated);
             described.extend(new);
         }
-        section(page, inner, &path, of_lists, &shared, described);
+        write_section(page, inner, &path, of_lists, &shared, described);
     }
 }
 
 /// Lists the flags of already described options. Positional arguments are in the usage line.
-fn mention(page: &mut String, rows: &[String]) {
+fn write_also_takes(page: &mut String, rows: &[String]) {
     let flags = rows.iter().filter_map(|row| row.split(['`', ' ']).nth(2).filter(|name| name.starts_with("--")));
     let flags: Vec<String> = flags.map(|flag| format!("`{flag}`")).collect();
     if !flags.is_empty() {
@@ -77,18 +81,18 @@ fn mention(page: &mut String, rows: &[String]) {
 }
 
 /// The options that all subcommands share. Empty for fewer than three subcommands.
-fn of_all(command: &Command, of_lists: &[String], shared: &[String]) -> Vec<String> {
-    let leaves = leaves(command);
+fn common_options(command: &Command, of_lists: &[String], shared: &[String]) -> Vec<String> {
+    let leaves = leaf_commands(command);
     let (Some(first), true) = (leaves.first(), leaves.len() > 2) else { return Vec::new() };
-    let others: Vec<Vec<String>> = leaves[1..].iter().map(|leaf| own(leaf)).collect();
+    let others: Vec<Vec<String>> = leaves[1..].iter().map(|leaf| local_options(leaf)).collect();
     let is_new = |option: &String| !of_lists.contains(option) && !shared.contains(option);
     let is_everywhere = |option: &String| others.iter().all(|other| other.contains(option));
-    own(first).into_iter().filter(|option| is_new(option) && is_everywhere(option)).collect()
+    local_options(first).into_iter().filter(|option| is_new(option) && is_everywhere(option)).collect()
 }
 
-fn leaves(command: &Command) -> Vec<&Command> {
+fn leaf_commands(command: &Command) -> Vec<&Command> {
     let inner = command.get_subcommands().filter(|inner| inner.get_name() != "help" && !inner.is_hide_set());
-    inner.flat_map(|inner| if inner.has_subcommands() { leaves(inner) } else { vec![inner] }).collect()
+    inner.flat_map(|inner| if inner.has_subcommands() { leaf_commands(inner) } else { vec![inner] }).collect()
 }
 
 fn about(command: &Command) -> String {
@@ -96,11 +100,11 @@ fn about(command: &Command) -> String {
     text.trim().to_owned()
 }
 
-fn own(command: &Command) -> Vec<String> {
+fn local_options(command: &Command) -> Vec<String> {
     options(command, |arg| !arg.is_global_set())
 }
 
-fn table(page: &mut String, options: &[String]) {
+fn write_table(page: &mut String, options: &[String]) {
     if !options.is_empty() {
         page.push_str("\n| option | |\n|---|---|\n");
         page.extend(options.iter().map(String::as_str));
@@ -110,10 +114,10 @@ fn table(page: &mut String, options: &[String]) {
 /// A row for each option.
 fn options(command: &Command, is_wanted: impl Fn(&Arg) -> bool) -> Vec<String> {
     let wanted = command.get_arguments().filter(|arg| is_wanted(arg) && !arg.is_hide_set() && arg.get_id() != "help");
-    wanted.map(row).collect()
+    wanted.map(option_row).collect()
 }
 
-fn row(arg: &Arg) -> String {
+fn option_row(arg: &Arg) -> String {
     let name = match (arg.get_long(), arg.get_value_names()) {
         (None, names) => names.map_or_else(|| arg.get_id().to_string(), |names| names.join(" ")),
         (Some(long), Some(names)) if arg.get_action().takes_values() => format!("--{long} {}", names.join(" ")),
@@ -132,14 +136,14 @@ fn row(arg: &Arg) -> String {
 }
 
 /// `docs/metrics.md`.
-pub(crate) fn figures() -> String {
+pub(crate) fn metrics_page() -> String {
     let mut page = String::from(
         "# Metrics\n\nPrometheus scrapes all metrics from `/metrics` at `health.listen`. `brokerctl broker metrics` shows the counters, and \
          `brokerctl broker stats` shows the gauges. `cargo run -p manual -- --reference docs` generates this page.\n",
     );
     for (title, is_counter) in [("Counters, since the start", true), ("Gauges", false)] {
         let _ = write!(page, "\n## {title}\n\n| name | in Prometheus | what it counts |\n|---|---|---|\n");
-        for (name, _, help) in metrics::figures().filter(|(_, one, _)| *one == is_counter) {
+        for (name, _, help) in metrics::all_metrics().filter(|(_, one, _)| *one == is_counter) {
             let shown = Figure { name, value: 0, is_counter, help }.exposed_name();
             let _ = writeln!(page, "| `{name}` | `{shown}` | {help} |");
         }

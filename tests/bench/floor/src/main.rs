@@ -13,16 +13,16 @@ use rustix::buffer::spare_capacity;
 use rustix::event::epoll::{self, EventData, EventFlags};
 use rustix::fd::OwnedFd;
 
-const EVENTS: usize = 1024;
-const READ: usize = 64 << 10;
+const MAX_EVENTS: usize = 1024;
+const READ_SIZE: usize = 64 << 10;
 /// A client with more unwritten bytes than this is dropped.
-const MOST: usize = 64 << 20;
+const MAX_OUTPUT: usize = 64 << 20;
 /// The listener's epoll key. Client keys start at 1.
 const LISTENER: u64 = 0;
 
 struct Client {
     socket: TcpStream,
-    rest: Vec<u8>,
+    unparsed: Vec<u8>,
     out: Vec<u8>,
     last_id: u16,
     is_dirty: bool,
@@ -32,18 +32,18 @@ struct Client {
 /// The subscribers of a topic. A message goes to all `unshared` subscribers, and round-robin to one of the `members` of
 /// the shared subscription.
 #[derive(Default)]
-struct Readers {
-    each: Vec<u64>,
+struct Subscribers {
+    unshared: Vec<u64>,
     members: Vec<u64>,
-    next: usize,
+    next_member: usize,
 }
 
-struct Floor {
+struct Broker {
     epoll: OwnedFd,
     listener: TcpListener,
     /// Indexed by epoll key. Keys are never reused.
     clients: Vec<Option<Client>>,
-    topics: HashMap<Vec<u8>, Readers>,
+    topics: HashMap<Vec<u8>, Subscribers>,
     dirty: Vec<u64>,
 }
 
@@ -57,8 +57,8 @@ fn main() -> io::Result<()> {
     let epoll = epoll::create(epoll::CreateFlags::CLOEXEC)?;
     epoll::add(&epoll, &listener, EventData::new_u64(LISTENER), EventFlags::IN)?;
     // Index 0 belongs to the listener.
-    let mut floor = Floor { epoll, listener, clients: vec![None], topics: HashMap::new(), dirty: Vec::new() };
-    let (mut events, mut buffer) = (Vec::with_capacity(EVENTS), vec![0; READ]);
+    let mut floor = Broker { epoll, listener, clients: vec![None], topics: HashMap::new(), dirty: Vec::new() };
+    let (mut events, mut buffer) = (Vec::with_capacity(MAX_EVENTS), vec![0; READ_SIZE]);
     loop {
         #[expect(clippy::disallowed_methods, reason = "stopping every connection is what is measured")]
         pause.into_iter().for_each(std::thread::sleep);
@@ -75,7 +75,7 @@ fn main() -> io::Result<()> {
     }
 }
 
-impl Floor {
+impl Broker {
     fn accept(&mut self) -> io::Result<()> {
         loop {
             let socket = match self.listener.accept() {
@@ -87,7 +87,7 @@ impl Floor {
             socket.set_nodelay(true)?;
             epoll::add(&self.epoll, &socket, EventData::new_u64(self.clients.len() as u64), EventFlags::IN)?;
             let (rest, out) = (Vec::new(), Vec::new());
-            let client = Client { socket, rest, out, last_id: 0, is_dirty: false, is_blocked: false };
+            let client = Client { socket, unparsed: rest, out, last_id: 0, is_dirty: false, is_blocked: false };
             self.clients.push(Some(client));
         }
     }
@@ -96,44 +96,44 @@ impl Floor {
         if flags.contains(EventFlags::OUT) {
             self.flush(key);
         }
-        let Some(client) = place(&mut self.clients, key) else { return };
+        let Some(client) = client_mut(&mut self.clients, key) else { return };
         let read = match client.socket.read(buffer) {
-            Ok(0) => return self.end(key),
+            Ok(0) => return self.close(key),
             Ok(read) => read,
             Err(error) if error.kind() == ErrorKind::WouldBlock => return,
-            Err(_) => return self.end(key),
+            Err(_) => return self.close(key),
         };
-        let mut rest = std::mem::take(&mut client.rest);
+        let mut rest = std::mem::take(&mut client.unparsed);
         let used = if rest.is_empty() {
-            let used = self.packets(key, &buffer[..read]);
+            let used = self.handle_packets(key, &buffer[..read]);
             rest.extend_from_slice(&buffer[used..read]);
             0
         } else {
             rest.extend_from_slice(&buffer[..read]);
-            self.packets(key, &rest)
+            self.handle_packets(key, &rest)
         };
         rest.drain(..used);
-        if let Some(client) = place(&mut self.clients, key) {
-            client.rest = rest;
+        if let Some(client) = client_mut(&mut self.clients, key) {
+            client.unparsed = rest;
         }
     }
 
     /// Handles all complete packets, and returns their total length.
-    fn packets(&mut self, key: u64, bytes: &[u8]) -> usize {
+    fn handle_packets(&mut self, key: u64, bytes: &[u8]) -> usize {
         let mut at = 0;
         while let Some((header, length)) =
-            measured(&bytes[at..]).filter(|(header, length)| bytes.len() - at >= header + length)
+            parse_fixed_header(&bytes[at..]).filter(|(header, length)| bytes.len() - at >= header + length)
         {
             let packet = &bytes[at..at + header + length];
             at += packet.len();
             match packet[0] >> 4 {
-                1 => self.answer(key, &[0x20, 2, 0, 0]),
+                1 => self.send(key, &[0x20, 2, 0, 0]),
                 3 => self.publish(key, packet, header),
                 5 => self.acknowledge(key, 0x62, packet, 2),
                 6 => self.acknowledge(key, 0x70, packet, 2),
                 8 => self.subscribe(key, packet, header),
-                12 => self.answer(key, &[0xd0, 0]),
-                14 => self.end(key),
+                12 => self.send(key, &[0xd0, 0]),
+                14 => self.close(key),
                 _ => {} // PUBACK, PUBCOMP: nothing waits for them
             }
         }
@@ -142,15 +142,15 @@ impl Floor {
 
     fn publish(&mut self, from: u64, packet: &[u8], header: usize) {
         let qos = packet[0] >> 1 & 3;
-        let Some(topic) = string(packet, header) else { return };
+        let Some(topic) = parse_string(packet, header) else { return };
         let id_at = header + 2 + topic.len();
         let wildcard = topic.iter().rposition(|byte| *byte == b'/').map(|slash| &topic[..slash]);
         for name in [Some(topic), wildcard].into_iter().flatten() {
             let Some(readers) = self.topics.get_mut(name) else { continue };
-            let member = readers.members.get(readers.next % readers.members.len().max(1)).copied();
-            readers.next += 1;
-            for key in readers.each.iter().copied().chain(member) {
-                let Some(client) = place(&mut self.clients, key) else { continue };
+            let member = readers.members.get(readers.next_member % readers.members.len().max(1)).copied();
+            readers.next_member += 1;
+            for key in readers.unshared.iter().copied().chain(member) {
+                let Some(client) = client_mut(&mut self.clients, key) else { continue };
                 let begin = client.out.len();
                 client.out.extend_from_slice(packet);
                 client.out[begin] = 0x30 | qos << 1;
@@ -171,14 +171,14 @@ impl Floor {
     /// Sends an acknowledgement with the packet id at offset `id_at`.
     fn acknowledge(&mut self, key: u64, first: u8, packet: &[u8], id_at: usize) {
         if let Some(&[high, low]) = packet.get(id_at..id_at + 2) {
-            self.answer(key, &[first, 2, high, low]);
+            self.send(key, &[first, 2, high, low]);
         }
     }
 
     fn subscribe(&mut self, key: u64, packet: &[u8], header: usize) {
         let mut suback = vec![0x90, 2, packet[header], packet[header + 1]];
         let mut at = header + 2;
-        while let Some(filter) = string(packet, at) {
+        while let Some(filter) = parse_string(packet, at) {
             at += 2 + filter.len();
             suback.push(packet.get(at).copied().unwrap_or_default());
             suback[1] += 1;
@@ -187,13 +187,13 @@ impl Floor {
             let topic = shared.unwrap_or(filter);
             let topic = topic.strip_suffix(b"/+").or(topic.strip_suffix(b"/#")).unwrap_or(topic);
             let readers = self.topics.entry(topic.to_vec()).or_default();
-            if shared.is_some() { &mut readers.members } else { &mut readers.each }.push(key);
+            if shared.is_some() { &mut readers.members } else { &mut readers.unshared }.push(key);
         }
-        self.answer(key, &suback);
+        self.send(key, &suback);
     }
 
-    fn answer(&mut self, key: u64, bytes: &[u8]) {
-        if let Some(client) = place(&mut self.clients, key) {
+    fn send(&mut self, key: u64, bytes: &[u8]) {
+        if let Some(client) = client_mut(&mut self.clients, key) {
             client.out.extend_from_slice(bytes);
             if !std::mem::replace(&mut client.is_dirty, true) {
                 self.dirty.push(key);
@@ -202,14 +202,14 @@ impl Floor {
     }
 
     fn flush(&mut self, key: u64) {
-        let Some(client) = place(&mut self.clients, key) else { return };
+        let Some(client) = client_mut(&mut self.clients, key) else { return };
         client.is_dirty = false;
         let mut written = 0;
         while written < client.out.len() {
             match client.socket.write(&client.out[written..]) {
                 Ok(count) => written += count,
-                Err(error) if error.kind() == ErrorKind::WouldBlock && client.out.len() < MOST => break,
-                Err(_) => return self.end(key),
+                Err(error) if error.kind() == ErrorKind::WouldBlock && client.out.len() < MAX_OUTPUT => break,
+                Err(_) => return self.close(key),
             }
         }
         client.out.drain(..written);
@@ -217,27 +217,27 @@ impl Floor {
         if is_blocked != std::mem::replace(&mut client.is_blocked, is_blocked) {
             let flags = if is_blocked { EventFlags::IN | EventFlags::OUT } else { EventFlags::IN };
             if epoll::modify(&self.epoll, &client.socket, EventData::new_u64(key), flags).is_err() {
-                self.end(key);
+                self.close(key);
             }
         }
     }
 
-    fn end(&mut self, key: u64) {
+    fn close(&mut self, key: u64) {
         if let Some(place) = self.clients.get_mut(usize::try_from(key).unwrap_or_default()) {
             *place = None;
         }
         for readers in self.topics.values_mut() {
-            readers.each.retain(|reader| *reader != key);
+            readers.unshared.retain(|reader| *reader != key);
             readers.members.retain(|reader| *reader != key);
         }
     }
 }
 
-fn place(clients: &mut [Option<Client>], key: u64) -> Option<&mut Client> {
+fn client_mut(clients: &mut [Option<Client>], key: u64) -> Option<&mut Client> {
     clients.get_mut(usize::try_from(key).ok()?)?.as_mut()
 }
 
-fn measured(bytes: &[u8]) -> Option<(usize, usize)> {
+fn parse_fixed_header(bytes: &[u8]) -> Option<(usize, usize)> {
     let mut length = 0;
     for (place, byte) in bytes.get(1..)?.iter().take(4).enumerate() {
         length |= usize::from(byte & 0x7f) << (7 * place);
@@ -248,7 +248,7 @@ fn measured(bytes: &[u8]) -> Option<(usize, usize)> {
     None
 }
 
-fn string(packet: &[u8], at: usize) -> Option<&[u8]> {
+fn parse_string(packet: &[u8], at: usize) -> Option<&[u8]> {
     let length = usize::from(u16::from_be_bytes([*packet.get(at)?, *packet.get(at + 1)?]));
     packet.get(at + 2..at + 2 + length)
 }

@@ -11,16 +11,16 @@ use super::statements::Specification;
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(crate) struct Counts {
     pub(crate) statements: usize,
-    pub(crate) proven: usize,
-    pub(crate) client: usize,
+    pub(crate) tested: usize,
+    pub(crate) client_only: usize,
     pub(crate) other: usize,
-    pub(crate) shortfalls: usize,
+    pub(crate) known_gaps: usize,
 }
 
 /// Checks `text`, the table of `specification`, against the sources in `root`. Returns one message per error.
 pub(crate) fn problems(specification: &Specification, text: &str, root: &Path) -> Vec<String> {
-    let rows = rows(text);
-    let mut problems = missing_repeated_and_unknown(specification, &rows);
+    let rows = parse_rows(text);
+    let mut problems = id_problems(specification, &rows);
     for row in &rows {
         let found = row_problems(row, root);
         problems.extend(found.into_iter().map(|problem| format!("{}: {problem}", row.id)));
@@ -30,12 +30,12 @@ pub(crate) fn problems(specification: &Specification, text: &str, root: &Path) -
 
 pub(crate) fn counts(text: &str) -> Counts {
     let mut counts = Counts::default();
-    for row in rows(text) {
+    for row in parse_rows(text) {
         counts.statements += 1;
-        match (proof(row.proof), row.who) {
-            (Proof { is_short: true, .. }, _) => counts.shortfalls += 1,
-            (Proof { tests, .. }, _) if !tests.is_empty() => counts.proven += 1,
-            (_, "client") => counts.client += 1,
+        match (parse_proof(row.proof), row.applies_to) {
+            (Proof { has_gap: true, .. }, _) => counts.known_gaps += 1,
+            (Proof { tests, .. }, _) if !tests.is_empty() => counts.tested += 1,
+            (_, "client") => counts.client_only += 1,
             _ => counts.other += 1,
         }
     }
@@ -44,38 +44,38 @@ pub(crate) fn counts(text: &str) -> Counts {
 
 struct Row<'a> {
     id: &'a str,
-    who: &'a str,
-    asks: &'a str,
+    applies_to: &'a str,
+    requirement: &'a str,
     proof: &'a str,
-    cells: usize,
+    cell_count: usize,
 }
 
 struct Proof<'a> {
     /// Each as `file::name`.
     tests: Vec<&'a str>,
     /// Whether the statement is known to be violated, at least in some cases.
-    is_short: bool,
+    has_gap: bool,
 }
 
-fn rows(text: &str) -> Vec<Row<'_>> {
-    text.lines().filter(|line| line.starts_with("| MQTT-")).map(row).collect()
+fn parse_rows(text: &str) -> Vec<Row<'_>> {
+    text.lines().filter(|line| line.starts_with("| MQTT-")).map(parse_row).collect()
 }
 
-fn row(line: &str) -> Row<'_> {
+fn parse_row(line: &str) -> Row<'_> {
     let cells: Vec<&str> = line.trim().trim_matches('|').split('|').map(str::trim).collect();
     let cell = |at: usize| cells.get(at).copied().unwrap_or_default();
-    Row { id: cell(0), who: cell(1), asks: cell(2), proof: cell(3), cells: cells.len() }
+    Row { id: cell(0), applies_to: cell(1), requirement: cell(2), proof: cell(3), cell_count: cells.len() }
 }
 
-fn proof(cell: &str) -> Proof<'_> {
+fn parse_proof(cell: &str) -> Proof<'_> {
     let is_text = |part: &&str| part.is_empty() || part.starts_with("- ") || *part == "-";
     let (shortfalls, others): (Vec<&str>, Vec<&str>) =
         cell.split("<br>").map(str::trim).partition(|part| part.starts_with("shortfall: "));
     let tests = others.into_iter().filter(|part| !is_text(part)).map(|part| part.trim_matches('`').trim()).collect();
-    Proof { tests, is_short: !shortfalls.is_empty() }
+    Proof { tests, has_gap: !shortfalls.is_empty() }
 }
 
-fn missing_repeated_and_unknown(specification: &Specification, rows: &[Row<'_>]) -> Vec<String> {
+fn id_problems(specification: &Specification, rows: &[Row<'_>]) -> Vec<String> {
     let mut times: BTreeMap<&str, usize> = BTreeMap::new();
     for row in rows {
         *times.entry(row.id).or_default() += 1;
@@ -95,20 +95,20 @@ fn missing_repeated_and_unknown(specification: &Specification, rows: &[Row<'_>])
 }
 
 fn row_problems(row: &Row<'_>, root: &Path) -> Vec<String> {
-    if row.cells != 4 {
-        return vec![format!("has {} cells, not 4", row.cells)];
+    if row.cell_count != 4 {
+        return vec![format!("has {} cells, not 4", row.cell_count)];
     }
     let mut problems = Vec::new();
-    if !["server", "client", "both", "other"].contains(&row.who) {
-        problems.push(format!("concerns `{}`: neither server, client, both nor other", row.who));
+    if !["server", "client", "both", "other"].contains(&row.applies_to) {
+        problems.push(format!("concerns `{}`: neither server, client, both nor other", row.applies_to));
     }
-    if row.asks.is_empty() {
+    if row.requirement.is_empty() {
         problems.push("does not say what it asks".to_owned());
     }
-    let proof = proof(row.proof);
-    problems.extend(proof.tests.iter().filter_map(|name| unproven(name, root)));
-    if proof.tests.is_empty() && !proof.is_short {
-        if row.who == "server" || row.who == "both" {
+    let proof = parse_proof(row.proof);
+    problems.extend(proof.tests.iter().filter_map(|name| reference_problem(name, root)));
+    if proof.tests.is_empty() && !proof.has_gap {
+        if row.applies_to == "server" || row.applies_to == "both" {
             problems.push("has no proof".to_owned());
         } else if row.proof.trim_start_matches('-').trim().is_empty() {
             problems.push("has neither a proof nor a reason".to_owned());
@@ -118,19 +118,19 @@ fn row_problems(row: &Row<'_>, root: &Path) -> Vec<String> {
 }
 
 /// Why `name` (`file::test`) is not a valid test reference, or `None` if it is valid.
-pub(crate) fn unproven(name: &str, root: &Path) -> Option<String> {
+pub(crate) fn reference_problem(name: &str, root: &Path) -> Option<String> {
     let Some((file, name)) = name.split_once("::") else {
         return Some(format!("`{name}` is not `file::test`"));
     };
     let Ok(source) = fs::read_to_string(root.join(file)) else {
         return Some(format!("there is no file `{file}`"));
     };
-    let why = if file.contains("/codec/data/") { not_in_corpus(&source, name) } else { no_test(&source, name) };
+    let why = if file.contains("/codec/data/") { corpus_problem(&source, name) } else { test_problem(&source, name) };
     why.map(|why| format!("`{name}` {why} in `{file}`"))
 }
 
 /// Each row of the codec's corpus is one line, and its second string is its name.
-fn not_in_corpus(source: &str, name: &str) -> Option<&'static str> {
+fn corpus_problem(source: &str, name: &str) -> Option<&'static str> {
     let row = format!("\", \"{name}\", \"");
     match source.matches(&row).count() {
         0 => Some("is no row"),
@@ -140,7 +140,7 @@ fn not_in_corpus(source: &str, name: &str) -> Option<&'static str> {
 }
 
 /// The attributes of a function are the lines above it that begin with `#[`. There may be comments between them.
-fn no_test(source: &str, name: &str) -> Option<&'static str> {
+fn test_problem(source: &str, name: &str) -> Option<&'static str> {
     let lines: Vec<&str> = source.lines().map(str::trim).collect();
     let declares = |line: &str| {
         let line = line.strip_prefix("async ").unwrap_or(line);

@@ -269,7 +269,7 @@ impl Client {
         let mut will = None;
         if let Role::WillOwner { will_delay, is_persistent } = self.role {
             let number = *will.insert(self.record_message(Kind::Will, 2, is_persistent, context.observed));
-            let properties = packet::property_four(WILL_DELAY_INTERVAL, will_delay);
+            let properties = packet::property_u32(WILL_DELAY_INTERVAL, will_delay);
             connect = connect.will(Will {
                 properties,
                 qos: 2,

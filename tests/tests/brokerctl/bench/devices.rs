@@ -8,16 +8,16 @@ use serde_json::Value;
 use tests::binaries;
 use tests::cluster::{Cluster, metric};
 use tests::node::Node;
-use tests::wait::{SOON, eventually, within};
+use tests::wait::{MAX_WAIT, eventually, within};
 use tokio::process::Command;
 
-use super::{assert_figures, assert_measured, bench_at};
+use super::{assert_counts, assert_measured, bench_at};
 
 const DEVICES: u64 = 40;
 const FAILOVER_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Waits until these nodes together have `count` connected and subscribed devices.
-async fn subscribed(nodes: &[Node], count: u64) {
+async fn wait_for_subscribers(nodes: &[Node], count: u64) {
     eventually(FAILOVER_TIMEOUT, "all devices are subscribed", async || {
         let mut found = [0; 2];
         for node in nodes {
@@ -39,7 +39,7 @@ async fn command_all(nodes: &[Node], count: u64) {
         }
         sum
     };
-    subscribed(nodes, count).await;
+    wait_for_subscribers(nodes, count).await;
     let expected = acknowledged().await + count;
     let line = format!("pub --name d --topics {count} --publishers 4 --qos 1 --count {count}");
     bench_at(&["--target", &nodes[0].mqtt().to_string()], &line).await;
@@ -64,16 +64,16 @@ async fn lose_a_node(mut cluster: Cluster, count: u64, flags: &[&str]) -> (bool,
     last.kill9();
     command_all(others, count).await;
     kill_process(pid, Signal::INT).unwrap();
-    let output = within(SOON, "its report", devices.wait_with_output()).await.unwrap();
+    let output = within(MAX_WAIT, "its report", devices.wait_with_output()).await.unwrap();
     (output.status.success(), serde_json::from_slice(&output.stdout).unwrap())
 }
 
 #[tokio::test]
-async fn devices_of_a_dead_node_go_to_another_one() {
+async fn devices_reconnect_to_a_surviving_node() {
     let (is_success, report) = lose_a_node(Cluster::start(2).await, DEVICES, &[]).await;
     assert!(is_success, "{report}");
     let figures = [("devices", DEVICES), ("not_connected", 0), ("broken_connections", DEVICES / 2), ("commands", 80)];
-    assert_figures(&report, "devices", &figures);
+    assert_counts(&report, "devices", &figures);
     assert_measured(&report, "devices", &["all_ready_after_seconds", "suback_p99_us", "command_p99_us", "back_max_us"]);
 }
 
@@ -81,7 +81,7 @@ async fn devices_of_a_dead_node_go_to_another_one() {
 async fn lost_sessions_fail_the_run() {
     let (is_success, report) = lose_a_node(Cluster::start(2).await, DEVICES, &["--persistent"]).await;
     assert!(!is_success, "{report}");
-    assert_figures(&report, "devices", &[("not_connected", 0), ("lost_sessions", DEVICES / 2)]);
+    assert_counts(&report, "devices", &[("not_connected", 0), ("lost_sessions", DEVICES / 2)]);
 }
 
 #[tokio::test]
@@ -96,5 +96,5 @@ async fn devices_find_their_sessions_after_a_failover() {
     }
     let (is_success, report) = lose_a_node(cluster, 600, &["--persistent"]).await;
     assert!(is_success, "{report}");
-    assert_figures(&report, "devices", &[("broken_connections", 200), ("lost_sessions", 0), ("commands", 1_200)]);
+    assert_counts(&report, "devices", &[("broken_connections", 200), ("lost_sessions", 0), ("commands", 1_200)]);
 }

@@ -2,26 +2,26 @@
 
 use tests::cluster::Cluster;
 
-use super::{assert_figures, assert_measured, bench, bench_at, node};
+use super::{assert_counts, assert_measured, bench, bench_at, node};
 
 const NO_FAULT: [(&str, u64); 6] =
     [("lost", 0), ("duplicates", 0), ("out_of_order", 0), ("unanswered", 0), ("foreign", 0), ("broken_connections", 0)];
 
-async fn each(scenario: &str, deliveries: u64) {
+async fn check_scenario(scenario: &str, deliveries: u64) {
     let node = node().await;
     for mqtt in ["3.1.1", "5"] {
         for qos in 0..=2 {
             let line = format!("{scenario} --count 201 --qos {qos} --mqtt {mqtt}");
             let report = bench(&node, &line).await;
-            assert_figures(&report, &line, &NO_FAULT);
-            assert_figures(&report, &line, &[("sent", 201), ("delivered", deliveries), ("qos", qos)]);
+            assert_counts(&report, &line, &NO_FAULT);
+            assert_counts(&report, &line, &[("sent", 201), ("delivered", deliveries), ("qos", qos)]);
             assert_measured(
                 &report,
                 &line,
                 &["latency_p50_us", "latency_p99.99_us", "cpu_us_per_delivery", "resident"],
             );
             if qos > 0 {
-                assert_figures(&report, &line, &[("acknowledged", 201)]);
+                assert_counts(&report, &line, &[("acknowledged", 201)]);
                 assert_measured(&report, &line, &["ack_p50_us"]);
             }
         }
@@ -30,38 +30,38 @@ async fn each(scenario: &str, deliveries: u64) {
 
 #[tokio::test]
 async fn point_to_point_delivers_each_message_once() {
-    each("p2p --pairs 3", 201).await;
+    check_scenario("p2p --pairs 3", 201).await;
 }
 
 #[tokio::test]
-async fn every_topic_of_a_pair_is_asked_for_whatever_the_filter() {
+async fn every_filter_kind_covers_all_topics() {
     let node = node().await;
     for filter in ["exact", "+", "#", "shared"] {
         let line = format!("p2p --pairs 2 --topics 150 --filter {filter} --count 601 --qos 1");
         let report = bench(&node, &line).await;
-        assert_figures(&report, &line, &NO_FAULT);
-        assert_figures(&report, &line, &[("sent", 601), ("delivered", 601)]);
+        assert_counts(&report, &line, &NO_FAULT);
+        assert_counts(&report, &line, &[("sent", 601), ("delivered", 601)]);
     }
 }
 
 #[tokio::test]
 async fn threads_share_the_pairs() {
-    each("p2p --pairs 5 --threads 2 --persistent", 201).await;
+    check_scenario("p2p --pairs 5 --threads 2 --persistent", 201).await;
 }
 
 #[tokio::test]
 async fn fan_out_delivers_each_message_to_each_subscriber() {
-    each("fanout --publishers 2 --subscribers 5", 1005).await;
+    check_scenario("fanout --publishers 2 --subscribers 5", 1005).await;
 }
 
 #[tokio::test]
 async fn fan_in_delivers_all_to_each_reader() {
-    each("fanin --publishers 5 --subscribers 2", 402).await;
+    check_scenario("fanin --publishers 5 --subscribers 2", 402).await;
 }
 
 #[tokio::test]
 async fn a_shared_subscription_delivers_each_message_to_one_member() {
-    each("shared --publishers 5 --subscribers 3", 201).await;
+    check_scenario("shared --publishers 5 --subscribers 3", 201).await;
 }
 
 #[tokio::test]
@@ -69,7 +69,7 @@ async fn held_wildcards_receive_nothing() {
     let node = node().await;
     let line = "wildcard --held 1050 --holders 4 --pairs 2 --count 100 --qos 1";
     let report = bench(&node, line).await;
-    assert_figures(&report, line, &[("held", 1050), ("delivered", 100), ("lost", 0), ("refused_filters", 0)]);
+    assert_counts(&report, line, &[("held", 1050), ("delivered", 100), ("lost", 0), ("refused_filters", 0)]);
     assert_measured(&report, line, &["subscriptions_per_s", "bytes_per_subscription"]);
 }
 
@@ -79,28 +79,28 @@ async fn bench_measures_time_to_puback() {
     for qos in 0..=2 {
         let line = format!("pub --publishers 2 --topics 7 --count 101 --qos {qos} --mqtt 5");
         let report = bench(&node, &line).await;
-        assert_figures(&report, &line, &NO_FAULT);
-        assert_figures(&report, &line, &[("sent", 101)]);
+        assert_counts(&report, &line, &NO_FAULT);
+        assert_counts(&report, &line, &[("sent", 101)]);
         assert_eq!(report["ack_p99_us"].is_number(), qos > 0, "{report}");
     }
 }
 
 #[tokio::test]
-async fn a_rate_is_kept_whatever_the_broker_does() {
+async fn open_loop_keeps_its_rate() {
     let node = node().await;
     let line = "p2p --pairs 3 --qos 1 --rate 1000 --warm-up 100ms --duration 400ms";
     let report = bench(&node, line).await;
-    assert_figures(&report, line, &NO_FAULT);
-    assert_figures(&report, line, &[("sent", 500), ("delivered", 500), ("unsent", 0), ("rate", 1000)]);
+    assert_counts(&report, line, &NO_FAULT);
+    assert_counts(&report, line, &[("sent", 500), ("delivered", 500), ("unsent", 0), ("rate", 1000)]);
 }
 
 #[tokio::test]
-async fn a_closed_loop_runs_for_its_time_and_draws_what_it_saw() {
+async fn closed_loop_keeps_duration_and_plots() {
     let node = node().await;
     let picture = tempfile::NamedTempFile::new().unwrap();
     let line = format!("p2p --pairs 2 --window 4 --warm-up 50ms --duration 600ms --plot {}", picture.path().display());
     let report = bench(&node, &line).await;
-    assert_figures(&report, &line, &NO_FAULT);
+    assert_counts(&report, &line, &NO_FAULT);
     assert_measured(&report, &line, &["delivered_per_s", "cpu_cores", "load_cpu_cores"]);
     let seconds = report["seconds"].as_f64().unwrap();
     assert!(seconds >= 0.3, "{seconds} s of 0.6 were measured");
@@ -118,17 +118,17 @@ async fn publishers_and_subscribers_go_to_different_nodes() {
     let words = ["--pub-target", &first, "--sub-target", &second, "--target", &first];
     let line = "p2p --pairs 4 --count 100 --qos 2";
     let report = bench_at(&words, line).await;
-    assert_figures(&report, line, &NO_FAULT);
-    assert_figures(&report, line, &[("sent", 100), ("delivered", 100)]);
+    assert_counts(&report, line, &NO_FAULT);
+    assert_counts(&report, line, &[("sent", 100), ("delivered", 100)]);
 }
 
 #[tokio::test]
-async fn what_is_retained_is_all_received_and_then_cleared() {
+async fn retained_messages_are_received_and_cleared() {
     let node = node().await;
     for (qos, mqtt) in [(1, "3.1.1"), (2, "5")] {
         let line = format!("retained --messages 700 --subscribers 3 --qos {qos} --mqtt {mqtt}");
         let report = bench(&node, &line).await;
-        assert_figures(&report, &line, &[("sent", 700), ("delivered", 2100), ("lost", 0), ("duplicates", 0)]);
+        assert_counts(&report, &line, &[("sent", 700), ("delivered", 2100), ("lost", 0), ("duplicates", 0)]);
         assert_measured(&report, &line, &["all_received_p50_us"]);
     }
     let info = node.ctl().run(&["retainer", "info"]).await.ok();

@@ -1,8 +1,8 @@
 //! `brokerctl bench` with a real broker. Its counts match what was sent, and it reports violated guarantees.
 
-mod broken;
 mod connections;
 mod devices;
+mod faults;
 mod messages;
 mod offline;
 
@@ -11,7 +11,7 @@ use tests::ctl::Ctl;
 use tests::node::{Node, NodeOptions};
 
 async fn node() -> Node {
-    Node::start(NodeOptions::alone("n1")).await
+    Node::start(NodeOptions::single("n1")).await
 }
 
 /// The report of a run without faults.
@@ -23,11 +23,11 @@ async fn bench(node: &Node, line: &str) -> Value {
 
 async fn bench_at(words: &[&str], line: &str) -> Value {
     let line: Vec<_> = ["bench"].into_iter().chain(line.split(' ')).chain(words.iter().copied()).collect();
-    Ctl::at("unix:/nowhere").run(&line).await.ok()
+    Ctl::new("unix:/nowhere").run(&line).await.ok()
 }
 
 #[track_caller]
-fn assert_figures(report: &Value, about: &str, figures: &[(&str, u64)]) {
+fn assert_counts(report: &Value, about: &str, figures: &[(&str, u64)]) {
     for (name, value) in figures {
         assert_eq!(report[*name], *value, "{about}: `{name}` in {report}");
     }

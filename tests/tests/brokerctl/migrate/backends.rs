@@ -4,13 +4,15 @@ use std::os::unix::fs::PermissionsExt;
 
 use serde_json::{Value, json};
 use tempfile::TempDir;
-use tests::ctl::Answer;
+use tests::ctl::CtlOutput;
 use tests::packet::Connect;
 use tests::ports;
 use tests::raw::Raw;
 use tests::webhook::{Request, Webhook};
 
-use super::{DENIED, check, directory, is_open, lost, may_publish, migrate_emqx, shell, start, written};
+use super::{
+    DENIED, check_config, directory, is_open, lost_settings, may_publish, migrate_emqx, shell, start, written_config,
+};
 
 const LOGIN: &str = "mechanism = password_based, backend";
 const HTTP: &str = r#"http, method = post, url = "http://127.0.0.1:1/a", body.user = "${username}""#;
@@ -18,11 +20,11 @@ const SQL: &str =
     r#"server = "127.0.0.1", database = d, username = u, query = "SELECT * FROM t WHERE c = ${clientid}""#;
 const FILE: &str = r#"{type = file, path = "etc/acl.conf"}"#;
 
-async fn migrate(config: &str, rules: &str) -> (TempDir, Answer) {
+async fn migrate(config: &str, rules: &str) -> (TempDir, CtlOutput) {
     let dir = directory(&[("emqx.conf", config), ("acl.conf", rules)]);
     let migrated = migrate_emqx(dir.path(), &["emqx.conf"], true).await;
-    assert_hidden(&dir, &migrated);
-    check(dir.path()).await;
+    assert_no_secrets(&dir, &migrated);
+    check_config(dir.path()).await;
     (dir, migrated)
 }
 
@@ -30,12 +32,12 @@ fn file(dir: &TempDir, name: &str) -> String {
     std::fs::read_to_string(dir.path().join("new").join(name)).unwrap()
 }
 
-fn assert_hidden(dir: &TempDir, migrated: &Answer) {
+fn assert_no_secrets(dir: &TempDir, migrated: &CtlOutput) {
     assert!(!format!("{migrated:?}{}", file(dir, "brokerd.toml")).contains("hunter"), "{migrated:?}");
 }
 
 fn assert_written(dir: &TempDir, parts: &[&str]) {
-    let config = written(dir.path());
+    let config = written_config(dir.path());
     parts.iter().for_each(|part| assert!(config.contains(&format!("\n{part}\n")), "{part}\n{config}"));
 }
 
@@ -112,10 +114,10 @@ async fn variables_of_compose_change_a_saved_request() {
         "url = \"http://127.0.0.1:1/?token=${secret}&a=b+c&pass=${password}&user=${username}\"\nmethod = \"GET\"";
     let topics = "[authz.http]\nurl = \"http://127.0.0.1:1/${clientid}\"\nbody = \"{}\"\ntimeout = \"30s\"";
     assert_written(&dir, &[login, topics, "cache_for = \"0s\"", "no_match = \"deny\""]);
-    assert!(!written(dir.path()).contains("headers"));
+    assert!(!written_config(dir.path()).contains("headers"));
     assert_secret(&dir, "auth-http.secret", "hunter&2");
-    assert_hidden(&dir, &migrated);
-    check(dir.path()).await;
+    assert_no_secrets(&dir, &migrated);
+    check_config(dir.path()).await;
 }
 
 #[tokio::test]
@@ -129,7 +131,7 @@ async fn databases_keep_their_order_and_queries() {
          {{type = mysql, {SQL}}}, {FILE}, {{type = {redis}, cmd = \"HGETALL a:${{clientid}}\"}}] }}"
     );
     let (dir, migrated) = migrate(&config, r#"{allow, all, publish, ["a"]}."#).await;
-    assert!(matches!(&lost(&migrated)[..], [one] if one.contains("users import")), "{migrated:?}");
+    assert!(matches!(&lost_settings(&migrated)[..], [one] if one.contains("users import")), "{migrated:?}");
     assert_written(
         &dir,
         &[
@@ -144,7 +146,7 @@ async fn databases_keep_their_order_and_queries() {
             "address = \"127.0.0.1:3306\"",
         ],
     );
-    assert!(!written(dir.path()).contains("sources = [\"identities\"]"));
+    assert!(!written_config(dir.path()).contains("sources = [\"identities\"]"));
     assert!(file(&dir, "acl.conf").ends_with(".\nallow all publish \"a\"\n"));
     assert_secret(&dir, "auth-postgres.password", "hunter2");
     assert_secret(&dir, "authz-redis.password", "hunter3");
@@ -183,14 +185,17 @@ async fn tls_files_are_carried_over() {
     ]);
     std::fs::set_permissions(dir.path().join("key.pem"), std::fs::Permissions::from_mode(0o600)).unwrap();
     let migrated = migrate_emqx(dir.path(), &["emqx.conf"], true).await;
-    assert!(matches!(&lost(&migrated)[..], [one] if one.starts_with("emqx.conf:2: EMQX accepts any")), "{migrated:?}");
-    let config = written(dir.path());
+    assert!(
+        matches!(&lost_settings(&migrated)[..], [one] if one.starts_with("emqx.conf:2: EMQX accepts any")),
+        "{migrated:?}"
+    );
+    let config = written_config(dir.path());
     assert!(config.matches("tls_ca =").count() == 2 && config.contains("tls_key =") && config.contains("tls = \"on\""));
-    check(dir.path()).await;
+    check_config(dir.path()).await;
 }
 
 #[tokio::test]
-async fn backend_without_a_translation_opens_nothing() {
+async fn unsupported_backend_closes_listeners() {
     let redis = "redis, server = \"127.0.0.1\", password = hunter2";
     for (backend, reason) in [
         (format!("{HTTP}, body.a = \"${{client_attrs.a}}\""), "placeholder that brokerd lacks"),
@@ -214,7 +219,7 @@ async fn backend_without_a_translation_opens_nothing() {
              {{type = mysql, {SQL}}}, {{type = {backend}}}, {FILE}] }}"
         );
         let (dir, migrated) = migrate(&config, "{allow, all}.").await;
-        let lost = lost(&migrated);
+        let lost = lost_settings(&migrated);
         assert!(lost.len() == 2 && lost.iter().all(|it| it.contains(reason)), "{backend}: {lost:?}");
         assert!(!is_open(dir.path()) && !dir.path().join("new/acl.conf").exists(), "{backend}");
         assert_written(&dir, &["no_match = \"deny\"\nsources = [\"mysql\"]"]);
@@ -228,9 +233,9 @@ async fn sources_after_a_gap_are_left_out() {
          authorization {{ no_match = allow, sources = [{{type = mongodb}}, {{type = {HTTP}}}] }}"
     );
     let (dir, migrated) = migrate(&config, "").await;
-    assert_eq!(lost(&migrated).iter().filter(|it| it.contains("is left out")).count(), 2, "{migrated:?}");
+    assert_eq!(lost_settings(&migrated).iter().filter(|it| it.contains("is left out")).count(), 2, "{migrated:?}");
     assert_written(&dir, &["sources = [\"http\"]", "[authz]\ntrust_login = true"]);
-    assert!(is_open(dir.path()) && !written(dir.path()).contains("on_down"));
+    assert!(is_open(dir.path()) && !written_config(dir.path()).contains("on_down"));
     assert!(file(&dir, "acl.conf").ends_with(".\ndeny all all \"#\" \"$SYS/#\"\n"));
 }
 
@@ -243,7 +248,7 @@ async fn denial_of_all_topics_is_not_weakened_silently() {
     assert_written(&dir, &["no_match = \"deny\""]);
     assert!(file(&dir, "acl.conf").ends_with("allow all all \"#\" \"$SYS/#\"\n"));
     let (_, migrated) = migrate(&config(FILE, &*service), rules).await;
-    assert!(matches!(&lost(&migrated)[..], [one] if one.starts_with("acl.conf:1:")), "{migrated:?}");
+    assert!(matches!(&lost_settings(&migrated)[..], [one] if one.starts_with("acl.conf:1:")), "{migrated:?}");
 }
 
 #[tokio::test]
@@ -258,7 +263,7 @@ async fn differences_for_clients_are_reported() {
         ("listeners.ssl.default.ssl_options.enable_crl_check = true".to_owned(), "the listener's `crl`", true),
     ] {
         let (_, migrated) = migrate(&config, "{allow, all}.").await;
-        assert!(lost(&migrated).concat().contains(reason), "{migrated:?}");
+        assert!(lost_settings(&migrated).concat().contains(reason), "{migrated:?}");
         assert_eq!(migrated.json["listeners"]["open"] != migrated.json["listeners"]["all"], is_closed, "{migrated:?}");
     }
 }

@@ -2,16 +2,16 @@
 
 use std::os::unix::fs::PermissionsExt;
 
-use tests::other_broker::OtherBroker;
+use tests::mock_broker::MockBroker;
 use tests::packet::Connect;
 use tests::ports;
 use tests::raw::Raw;
 
-use super::{check, directory, is_open, lost, migrate, start, written};
+use super::{check_config, directory, is_open, lost_settings, migrate, start, written_config};
 
 #[tokio::test]
 async fn migrated_bridge_forwards_messages() {
-    let (cloud, local) = (OtherBroker::start().await, ports::free());
+    let (cloud, local) = (MockBroker::start().await, ports::free());
     let config = format!(
         "listener {} 127.0.0.1\nallow_anonymous true\nconnection cloud\naddress {}\nnotifications false\n\
          topic sensors/# out 1 \"\" plant7/\n",
@@ -21,7 +21,7 @@ async fn migrated_bridge_forwards_messages() {
     let dir = directory(&[("m.conf", &config)]);
     migrate(dir.path()).await.ok();
     let _brokerd = start(dir.path()).await;
-    let mut visit = cloud.greet().await;
+    let mut visit = cloud.read_connect().await;
     visit.send(&[0x20, 2, 0, 0]).await;
     assert_eq!(visit.level & 0x7f, 4, "mosquitto's default is MQTT 3.1.1");
     Raw::connect(local, &Connect::v5("device")).await.publish("sensors/a", b"21", 1).await;
@@ -40,7 +40,7 @@ async fn settings_are_carried_over() {
     let dir = directory(&[("m.conf", config), ("own.pem", &certificate), ("own.key", &key)]);
     std::fs::set_permissions(dir.path().join("own.key"), PermissionsExt::from_mode(0o600)).unwrap();
     assert!(!migrate(dir.path()).await.ok().to_string().contains("hunter"));
-    check(dir.path()).await;
+    check_config(dir.path()).await;
     let expected = r#"[bridges.my-cloud]
 address = ["mqtts://127.0.0.2:1883", "mqtts://127.0.0.3:8883"]
 topic = [
@@ -62,7 +62,7 @@ outgoing_retain = false
 state_topic = "$SYS/broker/connection/plant7/state"
 try_private = false
 "#;
-    let written = written(dir.path()).replace(dir.path().to_str().unwrap(), "DIR");
+    let written = written_config(dir.path()).replace(dir.path().to_str().unwrap(), "DIR");
     assert!(written.ends_with(expected), "{written}");
     let password = dir.path().join("new/bridge-my-cloud.password");
     assert_eq!(std::fs::read_to_string(&password).unwrap(), "hunter 2\n");
@@ -90,10 +90,10 @@ async fn unsupported_settings_are_reported_and_the_result_is_valid() {
         let dir = directory(&[("m.conf", &format!("connection b\naddress 127.0.0.2\ntopic a/# out 1\n{lines}\n"))]);
         let migrated = migrate(dir.path()).await;
         assert_eq!(migrated.code, 8, "{lines}: {migrated:?}");
-        assert!(matches!(&lost(&migrated)[..], [only] if only.contains(reason)), "{lines}: {migrated:?}");
+        assert!(matches!(&lost_settings(&migrated)[..], [only] if only.contains(reason)), "{lines}: {migrated:?}");
         assert!(!migrated.stdout.contains("hunter2"), "{lines}");
-        assert_eq!(written(dir.path()).matches("[bridges.").count(), enabled, "{lines}");
+        assert_eq!(written_config(dir.path()).matches("[bridges.").count(), enabled, "{lines}");
         assert!(is_open(dir.path()), "{lines}");
-        check(dir.path()).await;
+        check_config(dir.path()).await;
     }
 }

@@ -5,19 +5,22 @@ use std::path::Path;
 
 use serde_json::json;
 use tempfile::TempDir;
-use tests::ctl::Answer;
+use tests::ctl::CtlOutput;
 use tests::packet::Connect;
 use tests::raw::Raw;
 use tests::read::Packet;
 use tests::{ports, wait};
 
-use super::{DENIED, check, directory, is_open, lost, may_publish, migrate, recommended, shell, start, written};
+use super::{
+    DENIED, check_config, directory, is_open, lost_settings, may_publish, migrate, recommended_command, shell, start,
+    written_config,
+};
 
 const ALLOW_ALL: &str = "{allow, all}.";
 const MIGRATE: &str = "brokerctl -o json migrate emqx --to new --complete --emqx-version 5 etc/emqx.conf";
 
 /// `setting` is in line 1. `before` precedes the command.
-async fn emqx(setting: &str, rules: &str, before: &str) -> (TempDir, SocketAddr, Answer) {
+async fn emqx(setting: &str, rules: &str, before: &str) -> (TempDir, SocketAddr, CtlOutput) {
     let address = ports::free();
     let listeners = format!("listeners.tcp.default.bind = \"{address}\"\nlisteners.ws.default.enable = false");
     let dir = directory(&[("etc/emqx.conf", &format!("{setting}\n{listeners}")), ("etc/acl.conf", rules)]);
@@ -30,7 +33,7 @@ fn rules(dir: &Path) -> String {
 }
 
 #[tokio::test]
-async fn variables_from_elsewhere_close_the_listeners() {
+async fn external_variables_close_the_listeners() {
     let open = "      EMQX_LISTENERS__TCP__DEFAULT__ENABLE_AUTHN: \"false\"\n";
     for (text, line) in [
         ("services:\n  a:\n    env_file: auth.env\n    environment:\n      EMQX_NAME: x", Some(3)),
@@ -51,13 +54,14 @@ async fn variables_from_elsewhere_close_the_listeners() {
     ] {
         let dir = directory(&[("etc/emqx.conf", "mqtt {}"), ("etc/acl.conf", ALLOW_ALL), ("v", text)]);
         let migrated = shell(dir.path(), &format!("{MIGRATE} --env v")).await;
-        let lines: Vec<_> = lost(&migrated).iter().map(|it| it.split(':').nth(1).unwrap().parse().unwrap()).collect();
+        let lines: Vec<_> =
+            lost_settings(&migrated).iter().map(|it| it.split(':').nth(1).unwrap().parse().unwrap()).collect();
         assert_eq!((lines, is_open(dir.path())), (Vec::<u32>::from_iter(line), line.is_none()), "{text}");
     }
     let [v, w] = [1, 2].map(|number| format!("EMQX_MQTT__MAX_QOS_ALLOWED={number}"));
     let dir = directory(&[("etc/emqx.conf", "mqtt {}"), ("etc/acl.conf", ALLOW_ALL), ("v", &v), ("w", &w)]);
     let migrated = shell(dir.path(), &format!("{MIGRATE} --env v --env w")).await;
-    assert!(!is_open(dir.path()) && lost(&migrated)[0].starts_with("w:1:"), "{migrated:?}");
+    assert!(!is_open(dir.path()) && lost_settings(&migrated)[0].starts_with("w:1:"), "{migrated:?}");
 }
 
 #[tokio::test]
@@ -65,7 +69,11 @@ async fn listener_for_only_ipv6_stays_closed() {
     for (bind, is_only, opens) in [("[::]:1884", true, false), ("[::]:1884", false, true), ("[::1]:1884", true, true)] {
         let setting = format!("listeners.tcp.six {{ bind = \"{bind}\", tcp_options.ipv6_v6only = {is_only} }}");
         let (dir, _, migrated) = emqx(&setting, ALLOW_ALL, "").await;
-        assert_eq!((written(dir.path()).contains(bind), lost(&migrated).is_empty()), (opens, opens), "{migrated:?}");
+        assert_eq!(
+            (written_config(dir.path()).contains(bind), lost_settings(&migrated).is_empty()),
+            (opens, opens),
+            "{migrated:?}"
+        );
     }
 }
 
@@ -94,9 +102,9 @@ async fn queue_holds_the_limit_for_each_priority() {
         ("max_mqueue_len = 900000000, mqueue_priorities = {a = 9}", 1_000_000_000),
     ] {
         let (dir, _, migrated) = emqx(&format!("mqtt {{ {setting} }}"), ALLOW_ALL, "").await;
-        assert!(written(dir.path()).contains(&format!("queue_depth = {depth}\n")), "{setting}");
+        assert!(written_config(dir.path()).contains(&format!("queue_depth = {depth}\n")), "{setting}");
         assert!(migrated.code == 0 && migrated.stdout.contains("priorities separately"), "{migrated:?}");
-        check(dir.path()).await;
+        check_config(dir.path()).await;
     }
 }
 
@@ -126,7 +134,7 @@ async fn flapping_and_a_disabled_retainer_work_without_users() {
         "flapping_detect { enable = true, max_count = 3 }, retainer { enable = false, max_payload_size = 1KB }";
     let (dir, address, migrated) = emqx(setting, ALLOW_ALL, "").await;
     assert!(
-        matches!(&lost(&migrated)[..], [one, two] if one.contains("retain flag") && two.contains("unknown user name")),
+        matches!(&lost_settings(&migrated)[..], [one, two] if one.contains("retain flag") && two.contains("unknown user name")),
         "{migrated:?}"
     );
     let _brokerd = start(dir.path()).await;
@@ -134,12 +142,12 @@ async fn flapping_and_a_disabled_retainer_work_without_users() {
     let mut early = Raw::connect(address, &Connect::v5("early")).await;
     early.subscribe("a", 0).await;
     early.publish_retained("a", b"x", 0).await;
-    assert_eq!(messages(early.fence().await), 1);
+    assert_eq!(messages(early.ping().await), 1);
     let mut late = Raw::connect(address, &Connect::v5("late")).await;
     late.subscribe("a", 0).await;
-    assert_eq!(messages(late.fence().await), 0);
+    assert_eq!(messages(late.ping().await), 0);
     let connect = async || Raw::try_connect(address, &Connect::v5("flaps")).await.1.code;
-    wait::eventually(wait::SOON, "the client is banned", async || match connect().await {
+    wait::eventually(wait::MAX_WAIT, "the client is banned", async || match connect().await {
         0x8a => Ok(()),
         code => Err(format!("{code:#x}")),
     })
@@ -169,7 +177,7 @@ async fn dynamic_security_may_deny_shared_subscriptions() {
     let dir = directory(&[("m.conf", &config), ("d.json", &file.to_string())]);
     let migrated = migrate(dir.path()).await;
     let _brokerd = start(dir.path()).await;
-    let imported = shell(dir.path(), &recommended(&migrated)).await;
+    let imported = shell(dir.path(), &recommended_command(&migrated)).await;
     assert!(imported.code == 0 && imported.stderr.contains("$share (`r`)"), "{imported:?}");
     let mut client = Raw::connect(address, &Connect::v5("c").login("ann", "word")).await;
     for (filter, code) in [("a/x", 0), ("$share/g/a/x", DENIED), ("$queue/a/x", DENIED), ("b", DENIED)] {

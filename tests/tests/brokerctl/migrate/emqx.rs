@@ -8,7 +8,10 @@ use tests::ports;
 use tests::raw::Raw;
 use tests::read::Packet;
 
-use super::{DENIED, check, directory, is_open, lost, may_publish, migrate_emqx, recommended, shell, start, written};
+use super::{
+    DENIED, check_config, directory, is_open, lost_settings, may_publish, migrate_emqx, recommended_command, shell,
+    start, written_config,
+};
 
 const DATABASE: &str = "mechanism = password_based, backend = built_in_database";
 const ALLOW_ALL: (&str, &str) = ("etc/acl.conf", "{allow, all}.");
@@ -34,11 +37,11 @@ async fn emqx_users_have_their_rules() {
     let migrated = migrate_emqx(dir.path(), &["emqx.conf", "cluster.hocon"], false).await;
     assert_eq!((migrated.code, migrated.json["lost"].as_array().unwrap().len()), (8, 1), "{migrated:?}");
     assert!(!format!("{migrated:?}").contains("hunter2"));
-    check(dir.path()).await;
+    check_config(dir.path()).await;
 
     let (_brokerd, reported) = start(dir.path()).await;
     assert_eq!(reported.listeners, [(format!("tcp:{}", address.port()), address)]);
-    let ctl = Ctl::at(&format!("unix:{}", dir.path().join("admin.sock").display()));
+    let ctl = Ctl::new(&format!("unix:{}", dir.path().join("admin.sock").display()));
     ctl.run(&["users", "import", dir.path().join("u.csv").to_str().unwrap()]).await.ok();
     assert_ne!(Raw::try_connect(address, &Connect::v5("c1")).await.1.code, 0);
     for (user, codes) in [("ann", [0, DENIED, 0]), ("bob", [DENIED, DENIED, DENIED])] {
@@ -70,7 +73,7 @@ async fn every_result_from_emqx_is_valid() {
         assert!(!format!("{migrated:?}").contains("hunter2"), "{config}");
         let written = std::fs::read_to_string(dir.path().join("new/brokerd.toml")).unwrap();
         assert_eq!(!written.contains("listeners.unix.closed"), opens, "{config}:\n{written}");
-        check(dir.path()).await;
+        check_config(dir.path()).await;
     }
     let dir = directory(&[("emqx.conf", "authentication = []")]);
     assert_eq!(migrate_emqx(dir.path(), &["emqx.conf"], false).await.code, 8);
@@ -101,7 +104,7 @@ async fn sources_take_precedence_as_in_emqx() {
     ] {
         let dir = directory(&[files, &[ALLOW_ALL]].concat());
         shell(dir.path(), &format!("{before} {MIGRATE} {after}")).await.ok();
-        assert!(written(dir.path()).contains(&format!("max_inflight = {expected}\n")), "{files:?}");
+        assert!(written_config(dir.path()).contains(&format!("max_inflight = {expected}\n")), "{files:?}");
     }
 }
 
@@ -116,7 +119,7 @@ async fn missing_or_strict_sources_close_the_listeners() {
     ] {
         let dir = directory(&[("etc/emqx.conf", main), ("etc/base.hocon", ""), ALLOW_ALL]);
         let migrated = shell(dir.path(), &format!("{before} {MIGRATE} {after}")).await;
-        assert!(!is_open(dir.path()) && lost(&migrated).concat().contains(reason), "{migrated:?}");
+        assert!(!is_open(dir.path()) && lost_settings(&migrated).concat().contains(reason), "{migrated:?}");
     }
     let dir = directory(&[("etc/emqx.conf", "include \"emqx.conf\"")]);
     assert!(shell(dir.path(), MIGRATE).await.stderr.contains("include itself"));
@@ -150,7 +153,7 @@ async fn versions_are_recognized_or_the_stricter_default_applies() {
 }
 
 #[tokio::test]
-async fn defaults_that_the_dashboard_saves_lose_nothing() {
+async fn dashboard_defaults_migrate_without_loss() {
     let made = rcgen::generate_simple_self_signed(vec!["localhost".to_owned()]).unwrap();
     let (certificate, key) = (made.cert.pem(), made.signing_key.serialize_pem());
     let dir = directory(&[
@@ -162,7 +165,7 @@ async fn defaults_that_the_dashboard_saves_lose_nothing() {
     ]);
     let migrated = shell(dir.path(), MIGRATE).await.ok();
     assert_eq!(migrated["listeners"], serde_json::json!({"open": 3, "all": 3}));
-    check(dir.path()).await;
+    check_config(dir.path()).await;
 }
 
 #[tokio::test]
@@ -172,8 +175,11 @@ async fn other_zones_close_only_their_listeners() {
     let listeners = "listeners.tcp { a { bind = 1884, zone = same }, b { bind = 1885, zone = other } }";
     let dir = directory(&[("etc/emqx.conf", &format!("mqtt.max_qos_allowed = 1\n{zones}\n{listeners}")), ALLOW_ALL]);
     let migrated = shell(dir.path(), &format!("{MIGRATE} --complete")).await;
-    assert!(matches!(&lost(&migrated)[..], [one] if one.starts_with("emqx.conf:2: `zones.other`")), "{migrated:?}");
-    let config = written(dir.path());
+    assert!(
+        matches!(&lost_settings(&migrated)[..], [one] if one.starts_with("emqx.conf:2: `zones.other`")),
+        "{migrated:?}"
+    );
+    let config = written_config(dir.path());
     assert!(config.contains("tcp.1884") && !config.contains("tcp.1885") && config.contains("max_qos = 1"), "{config}");
 }
 
@@ -184,14 +190,14 @@ async fn cluster_and_backend_are_translated() {
                   node.name = \"node2@127.0.0.1\"";
     let dir = directory(&[("etc/emqx.conf", config), ALLOW_ALL]);
     let migrated = shell(dir.path(), &format!("{MIGRATE} --complete")).await;
-    assert!(matches!(&lost(&migrated)[..], [one] if one.contains("cluster.secret")), "{migrated:?}");
+    assert!(matches!(&lost_settings(&migrated)[..], [one] if one.contains("cluster.secret")), "{migrated:?}");
     let seeds = "seeds = [\"127.0.0.1:7946\", \"127.0.0.1:7947\"]";
     for line in
         [seeds, "bind = \"127.0.0.1:7947\"", "backend = \"redis\"", "queue_depth = 10000", "[listeners.tcp.1883]"]
     {
-        assert!(written(dir.path()).lines().any(|it| it == line), "{line}");
+        assert!(written_config(dir.path()).lines().any(|it| it == line), "{line}");
     }
-    check(dir.path()).await;
+    check_config(dir.path()).await;
 }
 
 #[tokio::test]
@@ -219,7 +225,7 @@ async fn recommended_imports_work() {
         let migrated = shell(dir.path(), &format!("{MIGRATE} --complete")).await;
         assert_eq!(migrated.stdout.contains("cannot be carried over"), users == plain, "{migrated:?}");
         let _brokerd = start(dir.path()).await;
-        let ran = shell(dir.path(), &recommended(&migrated)).await;
+        let ran = shell(dir.path(), &recommended_command(&migrated)).await;
         assert_eq!(ran.code, 0, "{settings}: {ran:?}");
         assert!(may_publish(&mut Raw::connect(address, &Connect::v5("ann").login("ann", "word")).await, "a").await);
     }

@@ -4,27 +4,27 @@ use std::net::SocketAddr;
 use std::os::unix::fs::PermissionsExt;
 
 use tempfile::TempDir;
-use tests::ctl::Answer;
-use tests::other_broker::OtherBroker;
+use tests::ctl::CtlOutput;
+use tests::mock_broker::MockBroker;
 use tests::packet::Connect;
 use tests::ports;
 use tests::raw::Raw;
 
-use super::{check, directory, is_open, lost, may_publish, migrate_emqx, start, written};
+use super::{check_config, directory, is_open, lost_settings, may_publish, migrate_emqx, start, written_config};
 
 const HTTP: &str = "connectors.http.c.url = \"http://127.0.0.2\"\nactions.http.a.connector = c\n";
 const PGSQL: &str = "bridges.pgsql.a { server = \"127.0.0.2\", database = d }\n";
 
 /// Migrates a `cluster.hocon` with this text, beside an `emqx.conf` that loses nothing. Checks that the result is valid.
-async fn migrate(address: SocketAddr, saved: &str) -> (TempDir, Answer) {
+async fn migrate(address: SocketAddr, saved: &str) -> (TempDir, CtlOutput) {
     let main = format!(
         "listeners {{ tcp.default.bind = \"{address}\", ssl.default.enable = false, ws.default.enable = false, \
          wss.default.enable = false }}"
     );
     let dir = directory(&[("emqx.conf", &main), ("cluster.hocon", saved), ("acl.conf", "{allow, all}.")]);
     let migrated = migrate_emqx(dir.path(), &["emqx.conf", "cluster.hocon"], false).await;
-    assert!(!format!("{migrated:?}{}", written(dir.path())).contains("hunter2"), "{saved}: {migrated:?}");
-    check(dir.path()).await;
+    assert!(!format!("{migrated:?}{}", written_config(dir.path())).contains("hunter2"), "{saved}: {migrated:?}");
+    check_config(dir.path()).await;
     (dir, migrated)
 }
 
@@ -32,10 +32,13 @@ async fn migrate(address: SocketAddr, saved: &str) -> (TempDir, Answer) {
 async fn cluster_hocon_alone_becomes_rules_and_bridges() {
     let dir = directory(&[("cluster.hocon", include_str!("integration.hocon"))]);
     let migrated = migrate_emqx(dir.path(), &["cluster.hocon"], true).await;
-    check(dir.path()).await;
-    let config = written(dir.path());
+    check_config(dir.path()).await;
+    let config = written_config(dir.path());
     assert!(is_open(dir.path()) && !format!("{migrated:?}{config}").contains("hunter2"), "{migrated:?}");
-    assert!(!lost(&migrated).iter().any(|it| it.contains("`actions.") || it.contains("`connectors.")), "{migrated:?}");
+    assert!(
+        !lost_settings(&migrated).iter().any(|it| it.contains("`actions.") || it.contains("`connectors.")),
+        "{migrated:?}"
+    );
     for line in [
         r#"path = "/api/devices/${clientid}?v=1""#,
         r#"method = "PUT""#,
@@ -68,7 +71,7 @@ async fn cluster_hocon_alone_becomes_rules_and_bridges() {
 
 #[tokio::test]
 async fn mqtt_action_sends_rows_that_clients_cannot_forge() {
-    let (cloud, local) = (OtherBroker::start().await, ports::free());
+    let (cloud, local) = (MockBroker::start().await, ports::free());
     let saved = format!(
         "connectors.mqtt.c.server = \"{}\"\n\
          actions.mqtt.up {{ connector = c, parameters {{ topic = \"plant7/${{topic}}\", payload = \"${{t}}\" }} }}\n\
@@ -77,7 +80,7 @@ async fn mqtt_action_sends_rows_that_clients_cannot_forge() {
     );
     let (dir, _) = migrate(local, &saved).await;
     let _brokerd = start(dir.path()).await;
-    let mut visit = cloud.greet().await;
+    let mut visit = cloud.read_connect().await;
     visit.send(&[0x20, 2, 0, 0]).await;
     let mut device = Raw::connect(local, &Connect::v5("device")).await;
     assert!(!may_publish(&mut device, "$egress/up/forged").await);
@@ -92,9 +95,12 @@ async fn rule_follows_a_renamed_source() {
         sources.mqtt."a.b" { connector = c, parameters { topic = "orders/#", qos = 2 } }
         rule_engine.rules.r { sql = "SELECT * FROM \"$bridges/mqtt:a.b\"", actions = [{function = console}] }"#;
     let (dir, migrated) = migrate(ports::free(), saved).await;
-    let config = written(dir.path());
+    let config = written_config(dir.path());
     assert!(config.contains("\"orders/#\" in 2") && config.contains("FROM \"$bridges/mqtt:a-b\""), "{config}");
-    assert!(is_open(dir.path()) && lost(&migrated).concat().contains("also publishes fetched"), "{migrated:?}");
+    assert!(
+        is_open(dir.path()) && lost_settings(&migrated).concat().contains("also publishes fetched"),
+        "{migrated:?}"
+    );
 }
 
 #[tokio::test]
@@ -105,8 +111,8 @@ async fn older_mqtt_bridge_becomes_one_for_each_direction() {
         egress { local.topic = "out/#", remote.topic = "sent/${topic}" }
     }"#;
     let (dir, migrated) = migrate(ports::free(), saved).await;
-    assert!(lost(&migrated).is_empty(), "{migrated:?}");
-    let config = written(dir.path());
+    assert!(lost_settings(&migrated).is_empty(), "{migrated:?}");
+    let config = written_config(dir.path());
     for part in [r#"['"in/#" in 1']"#, r#"['# out 1 $egress/hub-2/ ""']"#, "[rules.hub-2-out]"] {
         assert!(config.contains(part), "{part}\n{config}");
     }
@@ -132,7 +138,8 @@ async fn untranslated_part_is_named_and_closes_listeners_if_active() {
         for is_active in [true, false] {
             let saved = format!("{base}{part} {{ {setting}, enable = {is_active} }}");
             let (dir, migrated) = migrate(ports::free(), &saved).await;
-            let is_lost = lost(&migrated).iter().any(|it| it.contains(&format!("`{part}`")) && it.contains(reason));
+            let is_lost =
+                lost_settings(&migrated).iter().any(|it| it.contains(&format!("`{part}`")) && it.contains(reason));
             assert_eq!((is_lost, is_open(dir.path())), (is_active, !is_active), "{saved}: {migrated:?}");
             assert!(migrated.stdout.contains(reason), "{saved}: {migrated:?}");
         }
@@ -142,6 +149,9 @@ async fn untranslated_part_is_named_and_closes_listeners_if_active() {
 #[tokio::test]
 async fn unknown_setting_of_an_action_is_reported() {
     let (dir, migrated) = migrate(ports::free(), &format!("{HTTP}actions.http.a.fallback_actions = [{{a = 1}}]")).await;
-    assert!(lost(&migrated).concat().contains("cluster.hocon:3: `actions.http.a.fallback_actions`"), "{migrated:?}");
-    assert!(is_open(dir.path()) && written(dir.path()).contains("[bridges.a]"));
+    assert!(
+        lost_settings(&migrated).concat().contains("cluster.hocon:3: `actions.http.a.fallback_actions`"),
+        "{migrated:?}"
+    );
+    assert!(is_open(dir.path()) && written_config(dir.path()).contains("[bridges.a]"));
 }

@@ -10,7 +10,9 @@ use tests::read::Packet;
 use tests::{ports, wait};
 use tokio::process::{Child, Command};
 
-use super::{check, directory, lost, may_publish, migrate, recommended, shell, start, written};
+use super::{
+    check_config, directory, lost_settings, may_publish, migrate, recommended_command, shell, start, written_config,
+};
 
 const RULES: &str = "topic read news/#
 topic readwrite lobby
@@ -34,8 +36,8 @@ const TOPICS: [&str; 10] =
 async fn start_mosquitto(config: &Path, address: SocketAddr) -> Child {
     let mut command = Command::new("mosquitto");
     let child = command.arg("-c").arg(config).stdin(Stdio::null()).stderr(Stdio::null()).kill_on_drop(true).spawn();
-    wait::eventually(wait::SOON, "mosquitto listens", async || {
-        Raw::open_if_there(address, Version::V5).await.map(drop).ok_or_else(|| "not yet".to_owned())
+    wait::eventually(wait::MAX_WAIT, "mosquitto listens", async || {
+        Raw::try_open(address, Version::V5).await.map(drop).ok_or_else(|| "not yet".to_owned())
     })
     .await;
     child.expect("mosquitto is installed")
@@ -47,7 +49,7 @@ fn client(user: Option<&str>) -> Connect {
 }
 
 /// The topics that a client may publish to, and those that it may receive.
-async fn rights(broker: SocketAddr, user: Option<&str>) -> (Vec<&'static str>, Vec<&'static str>) {
+async fn allowed_topics(broker: SocketAddr, user: Option<&str>) -> (Vec<&'static str>, Vec<&'static str>) {
     let mut admin = Raw::connect(broker, &client(Some("admin"))).await;
     let mut client = Raw::connect(broker, &client(user)).await;
     let (mut writes, mut reads) = (Vec::new(), Vec::new());
@@ -59,7 +61,7 @@ async fn rights(broker: SocketAddr, user: Option<&str>) -> (Vec<&'static str>, V
             // mosquitto accepts every subscription, and filters the messages.
             admin.publish(topic, b"y", 1).await;
             let is_there = |packet: &Packet| matches!(packet, Packet::Publish(_));
-            if client.fence().await.iter().any(is_there) {
+            if client.ping().await.iter().any(is_there) {
                 reads.push(topic);
             }
             client.unsubscribe(topic).await;
@@ -70,7 +72,7 @@ async fn rights(broker: SocketAddr, user: Option<&str>) -> (Vec<&'static str>, V
 }
 
 #[tokio::test]
-async fn clients_keep_their_rights() {
+async fn clients_keep_their_permissions() {
     let (old, new) = (ports::free(), ports::free());
     let config = |address: SocketAddr, dir: &Path| {
         let (port, dir) = (address.port(), dir.display());
@@ -93,11 +95,11 @@ async fn clients_keep_their_rights() {
     assert_eq!((&migrated["users"], &migrated["lost"]), (&4.into(), &serde_json::json!([])), "{migrated}");
     let mode = |name: &str| at("new").join(name).metadata().unwrap().permissions().mode() & 0o777;
     assert_eq!((mode("passwords"), mode("acl.conf") & 0o022), (0o600, 0));
-    check(dir.path()).await;
+    check_config(dir.path()).await;
 
     let (_mosquitto, (_brokerd, _)) = (start_mosquitto(&at("old.conf"), old).await, start(dir.path()).await);
     for user in [None, Some("ann"), Some("bob"), Some("carl")] {
-        assert_eq!(rights(new, user).await, rights(old, user).await, "{user:?}");
+        assert_eq!(allowed_topics(new, user).await, allowed_topics(old, user).await, "{user:?}");
     }
     for (id, user) in [("x#", "ann"), ("+", "bob"), ("x/y", "bob")] {
         let mut answers = Vec::new();
@@ -181,7 +183,7 @@ async fn every_result_is_valid() {
         assert!(!format!("{migrated:?}").contains("hunter2"), "{config}");
         let written = std::fs::read_to_string(dir.path().join("new/brokerd.toml")).unwrap();
         assert_eq!(!written.contains("listeners.unix.closed"), opens, "{config}:\n{written}");
-        check(dir.path()).await;
+        check_config(dir.path()).await;
     }
 }
 
@@ -225,7 +227,7 @@ async fn revoked_certificates_stay_revoked() {
         pki.file("ca.pem"),
     );
     let dir = directory(&[("m.conf", &config), ("l.crl", "")]);
-    let lost = lost(&migrate(dir.path()).await);
+    let lost = lost_settings(&migrate(dir.path()).await);
     assert!(lost.iter().any(|it| it.starts_with("m.conf:6: `crlfile`: the file contains no revocation")), "{lost:?}");
     assert!(!super::is_open(dir.path()));
 
@@ -278,7 +280,7 @@ async fn version_2_1_in_a_container_keeps_its_permissions() {
     let line = "mosquitto_passwd -b data/passwd ann secret && \
                 brokerctl -o json migrate mosquitto config/m.conf --map-path /secrets=mounted --to new";
     assert_eq!(shell(dir.path(), line).await.ok()["users"], 1);
-    assert!(written(dir.path()).contains("max_packet_size = 2000000\n"));
+    assert!(written_config(dir.path()).contains("max_packet_size = 2000000\n"));
     let _brokerd = start(dir.path()).await;
     assert_ne!(Raw::try_connect(private, &client(None)).await.1.code, 0);
     for (address, user, expected) in [(public, None, [true, false]), (private, Some("ann"), [false, true])] {
@@ -325,8 +327,8 @@ async fn recommended_commands_work() {
         std::fs::write(dir.path().join("ann's users.json"), serde_json::json!({"clients": [ann]}).to_string()).unwrap();
         let migrated = migrate(dir.path()).await;
         let _brokerd = start(dir.path()).await;
-        let ran = shell(dir.path(), &(recommended(&migrated).replace(" NAME", " ann") + after)).await;
-        assert_eq!(ran.code, 0, "{:?}: {ran:?}", lost(&migrated));
+        let ran = shell(dir.path(), &(recommended_command(&migrated).replace(" NAME", " ann") + after)).await;
+        assert_eq!(ran.code, 0, "{:?}: {ran:?}", lost_settings(&migrated));
         Raw::connect(address, &client(Some("ann"))).await;
     }
 }
@@ -354,6 +356,6 @@ async fn advice_for_certificate_names_works() {
     let connect =
         format!("mosquitto_pub -h localhost -p {} -t a -m b --cafile FILE --cert FILE --key k.pem", address.port());
     assert_ne!(shell(dir.path(), &connect).await.code, 0);
-    let ran = shell(dir.path(), &format!("{} && {connect}", recommended(&migrated))).await;
+    let ran = shell(dir.path(), &format!("{} && {connect}", recommended_command(&migrated))).await;
     assert_eq!(ran.code, 0, "{ran:?}");
 }

@@ -3,13 +3,16 @@
 
 use std::path::Path;
 
-use tests::ctl::Answer;
+use tests::ctl::CtlOutput;
 use tests::packet::Connect;
 use tests::ports;
 use tests::raw::Raw;
-use tests::seed::Seeded;
+use tests::seed::Rng;
 
-use super::{check, directory, is_open, lost, may_publish, migrate, migrate_emqx, recommended, shell, start, written};
+use super::{
+    check_config, directory, is_open, lost_settings, may_publish, migrate, migrate_emqx, recommended_command, shell,
+    start, written_config,
+};
 
 const EMQX: &str = "listeners.ws.default.enable = false\nlisteners.tcp.default.bind = \"127.0.0.1:1883\"
 authentication = [{mechanism = password_based, backend = built_in_database}]
@@ -18,7 +21,7 @@ mqtt { max_inflight = 5, upgrade_qos = false }";
 
 /// The key, its value, and the exact translation. `N` stands for a random number. Without a translation, the listener
 /// must close.
-const OF_EMQX: [(&str, &str, Option<&str>); 44] = [
+const EMQX_SETTINGS: [(&str, &str, Option<&str>); 44] = [
     ("auto_subscribe.topics", "[{topic = \"c/${clientid}\", qos = 1}]", Some("topic = \"c/%c\"\nqos = 1")),
     ("cluster.discovery_strategy", "k8s", Some("discovery = \"kubernetes\"")),
     ("cluster", "{discovery_strategy = dns, dns.name = nN}", Some("[cluster.dns]\nname = \"nN\"")),
@@ -79,27 +82,27 @@ const SECTIONS: [&str; 11] = [
     "zones.default.mqtt.",
 ];
 
-fn word(seed: &mut Seeded) -> String {
+fn random_word(seed: &mut Rng) -> String {
     (0..8).map(|_| char::from(b'a' + seed.below(26) as u8)).collect()
 }
 
 /// `place` is the beginning of the remark that must name a setting without a translation.
-async fn judge(dir: &Path, migrated: &Answer, translation: Option<&str>, place: &str, case: &str) {
-    let (lost, config) = (lost(migrated), written(dir));
+async fn assert_translated(dir: &Path, migrated: &CtlOutput, translation: Option<&str>, place: &str, case: &str) {
+    let (lost, config) = (lost_settings(migrated), written_config(dir));
     match translation {
         Some(lines) => assert!(is_open(dir) && config.contains(&format!("\n{lines}\n")), "{case}: {lost:?}\n{config}"),
         None => assert!(!is_open(dir) && lost.iter().any(|it| it.starts_with(place)), "{case}: {lost:?}\n{config}"),
     }
     assert!(!config.contains("allow_anonymous = true") && !migrated.stdout.contains("hunter2"), "{case}: {migrated:?}");
-    check(dir).await;
+    check_config(dir).await;
 }
 
 #[tokio::test]
 async fn setting_of_emqx_is_translated_or_closes_the_listener() {
-    let mut seed = Seeded::announce("settings of EMQX");
-    let known = OF_EMQX.map(|(key, value, translation)| (key.to_owned(), value, translation));
+    let mut seed = Rng::from_env("settings of EMQX");
+    let known = EMQX_SETTINGS.map(|(key, value, translation)| (key.to_owned(), value, translation));
     let values = ["true", "false", "N", "[]", "[a]", "{}", "{enable = false}", "hunter2"];
-    let unknown = SECTIONS.map(|section| (format!("{section}{}", word(&mut seed)), *seed.pick(&values), None));
+    let unknown = SECTIONS.map(|section| (format!("{section}{}", random_word(&mut seed)), *seed.pick(&values), None));
     for (key, value, translation) in known.into_iter().chain(unknown) {
         let number = (256 + seed.below(60_000)).to_string();
         let (key, value) = (key.replace('N', &number), value.replace('N', &number));
@@ -126,14 +129,14 @@ async fn setting_of_emqx_is_translated_or_closes_the_listener() {
         let migrated = migrate_emqx(dir.path(), &["etc/emqx.conf"], true).await;
         let place = format!("{}:{}:", file.rsplit('/').next().unwrap(), blanks + 1);
         let translation = translation.map(|lines| lines.replace('N', &number));
-        judge(dir.path(), &migrated, translation.as_deref(), &place, &format!("{file}: {text}")).await;
+        assert_translated(dir.path(), &migrated, translation.as_deref(), &place, &format!("{file}: {text}")).await;
     }
 }
 
 #[tokio::test]
 async fn setting_of_mosquitto_is_translated_or_closes_the_listener() {
-    let mut seed = Seeded::announce("settings of mosquitto");
-    let unknown = format!("{} true", word(&mut seed));
+    let mut seed = Rng::from_env("settings of mosquitto");
+    let unknown = format!("{} true", random_word(&mut seed));
     for (setting, translation) in [
         ("listener_allow_anonymous false\nallow_anonymous true", Some("allow_anonymous = false")),
         ("max_connections N", Some("max_connections = N")),
@@ -164,8 +167,14 @@ async fn setting_of_mosquitto_is_translated_or_closes_the_listener() {
         let config = format!("listener 1883 127.0.0.1\n{}", lines.join("\n")).replace('N', &number);
         let dir = directory(&[("m.conf", &config), ("passwd", "")]);
         let translation = translation.map(|lines| lines.replace('N', &number));
-        judge(dir.path(), &migrate(dir.path()).await, translation.as_deref(), &format!("m.conf:{line}:"), &config)
-            .await;
+        assert_translated(
+            dir.path(),
+            &migrate(dir.path()).await,
+            translation.as_deref(),
+            &format!("m.conf:{line}:"),
+            &config,
+        )
+        .await;
     }
 }
 
@@ -189,7 +198,7 @@ const CONDITIONS: [(&str, [bool; 2]); 8] = [
 
 struct Rule {
     allows: bool,
-    who: (&'static str, [bool; 2]),
+    condition: (&'static str, [bool; 2]),
     action: &'static str,
     filter: &'static str,
     is_literal: bool,
@@ -198,7 +207,12 @@ struct Rule {
 impl Rule {
     fn text(&self) -> String {
         let filter = if self.is_literal { format!("{{eq, {:?}}}", self.filter) } else { format!("{:?}", self.filter) };
-        format!("{{{}, {}, {}, [{filter}]}}.\n", if self.allows { "allow" } else { "deny" }, self.who.0, self.action)
+        format!(
+            "{{{}, {}, {}, [{filter}]}}.\n",
+            if self.allows { "allow" } else { "deny" },
+            self.condition.0,
+            self.action
+        )
     }
 
     /// As `emqx_authz_rule:match`, which compares a subscription like a topic.
@@ -212,18 +226,18 @@ impl Rule {
         } else {
             is_start && (filter.ends_with('#') || levels.next().is_none())
         };
-        fits && self.who.1[client] && [action, "all"].contains(&self.action)
+        fits && self.condition.1[client] && [action, "all"].contains(&self.action)
     }
 }
 
 #[tokio::test]
 async fn rules_of_emqx_never_allow_more() {
-    let mut seed = Seeded::announce("rules of EMQX");
+    let mut seed = Rng::from_env("rules of EMQX");
     for round in 0..16 {
         let rules: Vec<_> = (0..=seed.below(5))
             .map(|_| Rule {
                 allows: seed.below(2) == 0,
-                who: *seed.pick(&CONDITIONS),
+                condition: *seed.pick(&CONDITIONS),
                 action: ["publish", "subscribe", "all"][seed.below(3)],
                 filter: FILTERS[seed.below(FILTERS.len())],
                 is_literal: seed.below(5) == 0,
@@ -242,9 +256,9 @@ async fn rules_of_emqx_never_allow_more() {
         let users = format!("user_id,password_hash,salt\n{users}");
         let dir = directory(&[("etc/emqx.conf", &config), ("etc/acl.conf", &text), ("FILE", &users)]);
         let migrated = migrate_emqx(dir.path(), &["etc/emqx.conf"], true).await;
-        let is_exact = !lost(&migrated).iter().any(|it| it.starts_with("acl.conf"));
+        let is_exact = !lost_settings(&migrated).iter().any(|it| it.starts_with("acl.conf"));
         let _brokerd = start(dir.path()).await;
-        assert_eq!(shell(dir.path(), &recommended(&migrated)).await.code, 0);
+        assert_eq!(shell(dir.path(), &recommended_command(&migrated)).await.code, 0);
         for (at, (id, user)) in CLIENTS.into_iter().enumerate() {
             let mut client = Raw::connect(address, &Connect::v5(id).login(user, "word")).await;
             for (action, topic) in ["publish", "subscribe"].into_iter().flat_map(|it| REQUESTS.map(|topic| (it, topic)))

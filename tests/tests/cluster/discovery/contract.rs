@@ -2,48 +2,48 @@ use std::net::SocketAddr;
 
 use brokerd::cluster::discovery::Discovery;
 use platform::watch;
-use tests::discovery::{Etcd, Kubernetes, Names};
+use tests::discovery::{DnsServer, Etcd, Kubernetes};
 
-use super::place::{Place, at};
+use super::place::{Directory, at};
 
-async fn others(way: &mut Box<dyn Discovery>) -> (Vec<SocketAddr>, Option<String>) {
+async fn find_peers(way: &mut Box<dyn Discovery>) -> (Vec<SocketAddr>, Option<String>) {
     let found = way.look().await;
     let mut others: Vec<_> = found.addresses.into_iter().filter(|address| *address != at(1)).collect();
     others.sort();
     (others, found.trouble)
 }
 
-async fn what_is_listed_later_is_found_later_by_the_same_way(mut place: Place) {
-    let mut way = place.way(at(1));
-    assert_eq!(others(&mut way).await.0, [], "nobody is there yet");
-    place.list(&[at(2), at(3)]).await;
-    assert_eq!(others(&mut way).await, (vec![at(2), at(3)], None));
+async fn late_nodes_are_found(mut place: Directory) {
+    let mut way = place.discovery(at(1));
+    assert_eq!(find_peers(&mut way).await.0, [], "nobody is there yet");
+    place.set_nodes(&[at(2), at(3)]).await;
+    assert_eq!(find_peers(&mut way).await, (vec![at(2), at(3)], None));
 }
 
-async fn a_list_that_changes_is_seen_as_it_is_now(mut place: Place) {
-    let mut way = place.way(at(1));
-    place.list(&[at(2), at(3)]).await;
-    assert_eq!(others(&mut way).await.0, [at(2), at(3)]);
-    place.list(&[at(3), at(4)]).await;
-    assert_eq!(others(&mut way).await, (vec![at(3), at(4)], None));
+async fn list_changes_are_seen(mut place: Directory) {
+    let mut way = place.discovery(at(1));
+    place.set_nodes(&[at(2), at(3)]).await;
+    assert_eq!(find_peers(&mut way).await.0, [at(2), at(3)]);
+    place.set_nodes(&[at(3), at(4)]).await;
+    assert_eq!(find_peers(&mut way).await, (vec![at(3), at(4)], None));
 }
 
-async fn a_node_that_is_listed_finds_itself_at_its_own_address(mut place: Place) {
-    let mut way = place.way(at(1));
-    place.list(&[at(1)]).await;
+async fn listed_node_finds_itself(mut place: Directory) {
+    let mut way = place.discovery(at(1));
+    place.set_nodes(&[at(1)]).await;
     let found = way.look().await;
     assert_eq!((found.addresses, found.trouble), (vec![at(1)], None));
 }
 
-async fn discovery_failure_is_reported_until_fixed(mut place: Place) {
+async fn discovery_failure_is_reported_until_fixed(mut place: Directory) {
     place.fail().await;
-    let mut way = place.way(at(1));
-    let (nobody, first) = others(&mut way).await;
+    let mut way = place.discovery(at(1));
+    let (nobody, first) = find_peers(&mut way).await;
     assert!(nobody.is_empty() && first.is_some(), "{nobody:?} {first:?}");
-    assert_eq!(others(&mut way).await, (nobody, first));
-    place.mend().await;
-    place.list(&[at(2)]).await;
-    assert_eq!(others(&mut way).await, (vec![at(2)], None));
+    assert_eq!(find_peers(&mut way).await, (nobody, first));
+    place.recover().await;
+    place.set_nodes(&[at(2)]).await;
+    assert_eq!(find_peers(&mut way).await, (vec![at(2)], None));
 }
 
 macro_rules! contract {
@@ -51,9 +51,9 @@ macro_rules! contract {
         mod $way {
             use super::*;
 
-            contract!(@claims $place; what_is_listed_later_is_found_later_by_the_same_way
-                a_list_that_changes_is_seen_as_it_is_now
-                a_node_that_is_listed_finds_itself_at_its_own_address
+            contract!(@claims $place; late_nodes_are_found
+                list_changes_are_seen
+                listed_node_finds_itself
                 discovery_failure_is_reported_until_fixed);
         }
     )* };
@@ -66,9 +66,9 @@ macro_rules! contract {
 }
 
 contract! {
-    seeds: Place::Seeds(watch::Sender::default());
-    dns_addresses: Place::Addresses(Names::start().await);
-    dns_services: Place::Services(Names::start().await);
-    etcd: Place::Etcd(Box::new(Etcd::start().await), Vec::new());
-    kubernetes: Place::Kubernetes(Kubernetes::start().await);
+    seeds: Directory::Seeds(watch::Sender::default());
+    dns_addresses: Directory::Addresses(DnsServer::start().await);
+    dns_services: Directory::Services(DnsServer::start().await);
+    etcd: Directory::Etcd(Box::new(Etcd::start().await), Vec::new());
+    kubernetes: Directory::Kubernetes(Kubernetes::start().await);
 }

@@ -2,8 +2,8 @@
 //! only a DNS name or an etcd.
 
 mod contract;
+mod etcd_tls;
+mod formation;
+mod methods;
 mod nodes;
-mod outcomes;
-mod particular;
 mod place;
-mod secured;

@@ -3,7 +3,7 @@
 use std::net::SocketAddr;
 
 use tests::cluster::Cluster;
-use tests::discovery::{Etcd, Kubernetes, Names};
+use tests::discovery::{DnsServer, Etcd, Kubernetes};
 use tests::node::{Node, NodeOptions};
 use tests::ports;
 
@@ -13,7 +13,7 @@ pub(crate) fn node(name: &str) -> NodeOptions {
     NodeOptions { cluster_bind: ports::free(), ..NodeOptions::clustered(name, &[]) }
 }
 
-pub(crate) fn by_dns(options: NodeOptions, names: &Names) -> NodeOptions {
+pub(crate) fn by_dns(options: NodeOptions, names: &DnsServer) -> NodeOptions {
     options
         .set("cluster.discovery", "dns")
         .set("cluster.dns.name", SERVICE)
@@ -47,7 +47,7 @@ pub(crate) async fn start_all(options: Vec<NodeOptions>) -> Cluster {
 }
 
 /// The problem that the node reports about itself, or an empty text.
-pub(crate) async fn trouble(node: &Node) -> String {
+pub(crate) async fn own_problem(node: &Node) -> String {
     let status = node.ctl().run(&["cluster", "status"]).await.ok();
     let members = status["nodes"].as_array().expect("members").clone();
     let own = members.iter().find(|member| member["name"] == node.name()).expect("itself");

@@ -4,34 +4,34 @@
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use brokerd::cluster::discovery::{Discovery, Own, Seeds, by};
+use brokerd::cluster::discovery::{Discovery, LocalNode, Seeds, from_config};
 use brokerd::config;
 use platform::watch;
-use tests::discovery::{Etcd, Kubernetes, Names};
+use tests::discovery::{DnsServer, Etcd, Kubernetes};
 
 pub(crate) const NAME: &str = "brokerd.test";
 pub(crate) const SERVICE: &str = "_gossip._udp.brokerd.test";
 /// The C library rejects a label of 64 characters without sending a query.
-const NO_NAME: &str = "xxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxx.test:7946";
+const INVALID_NAME: &str = "xxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxx.test:7946";
 
 /// `127.0.0.number`. Names that list only addresses need nodes with a common port.
 pub(crate) fn at(number: u8) -> SocketAddr {
     SocketAddr::from(([127, 0, 0, number], 7946))
 }
 
-pub(crate) fn own(address: SocketAddr) -> Own {
-    Own { cluster: "c".into(), node: format!("n-{}", address.ip()), address }
+pub(crate) fn own(address: SocketAddr) -> LocalNode {
+    LocalNode { cluster: "c".into(), node: format!("n-{}", address.ip()), address }
 }
 
-pub(crate) enum Place {
+pub(crate) enum Directory {
     Seeds(watch::Sender<Vec<String>>),
-    Addresses(Names),
-    Services(Names),
+    Addresses(DnsServer),
+    Services(DnsServer),
     Etcd(Box<Etcd>, Vec<(SocketAddr, Box<dyn Discovery>)>),
     Kubernetes(Kubernetes),
 }
 
-pub(crate) fn dns(names: &Names, name: &str, record: config::DnsRecord) -> config::Dns {
+pub(crate) fn dns(names: &DnsServer, name: &str, record: config::DnsRecord) -> config::Dns {
     config::Dns {
         name: name.into(),
         port: 7946,
@@ -61,8 +61,8 @@ pub(crate) fn kubernetes(api: &Kubernetes) -> config::Kubernetes {
     }
 }
 
-impl Place {
-    pub(crate) fn way(&self, address: SocketAddr) -> Box<dyn Discovery> {
+impl Directory {
+    pub(crate) fn discovery(&self, address: SocketAddr) -> Box<dyn Discovery> {
         let settings = match self {
             Self::Seeds(seeds) => return Box::new(Seeds::new(seeds.subscribe())),
             Self::Addresses(names) => config::Discovery::Dns(dns(names, NAME, config::DnsRecord::A)),
@@ -70,10 +70,10 @@ impl Place {
             Self::Etcd(server, _) => etcd(vec![server.url()]),
             Self::Kubernetes(api) => config::Discovery::Kubernetes(kubernetes(api)),
         };
-        by(&settings, &own(address)).expect("a way")
+        from_config(&settings, &own(address)).expect("a way")
     }
 
-    pub(crate) async fn list(&mut self, nodes: &[SocketAddr]) {
+    pub(crate) async fn set_nodes(&mut self, nodes: &[SocketAddr]) {
         match self {
             Self::Seeds(seeds) => drop(seeds.send_replace(nodes.iter().map(ToString::to_string).collect())),
             Self::Addresses(names) => {
@@ -90,7 +90,7 @@ impl Place {
                 listed.retain(|(address, _)| nodes.contains(address));
                 for node in nodes {
                     if !listed.iter().any(|(address, _)| address == node) {
-                        let mut way = by(&etcd(vec![server.url()]), &own(*node)).expect("a way");
+                        let mut way = from_config(&etcd(vec![server.url()]), &own(*node)).expect("a way");
                         assert_eq!(way.look().await.trouble, None);
                         listed.push((*node, way));
                     }
@@ -101,20 +101,20 @@ impl Place {
 
     pub(crate) async fn fail(&mut self) {
         match self {
-            Self::Seeds(seeds) => drop(seeds.send_replace(vec![NO_NAME.into()])),
+            Self::Seeds(seeds) => drop(seeds.send_replace(vec![INVALID_NAME.into()])),
             Self::Addresses(names) | Self::Services(names) => names.set_broken(true),
             Self::Kubernetes(api) => api.set_broken(true),
-            Self::Etcd(server, _) => server.down().await,
+            Self::Etcd(server, _) => server.kill().await,
         }
     }
 
     /// Makes the directory answer again. The nodes may have to be listed again.
-    pub(crate) async fn mend(&mut self) {
+    pub(crate) async fn recover(&mut self) {
         match self {
             Self::Seeds(_) => {}
             Self::Addresses(names) | Self::Services(names) => names.set_broken(false),
             Self::Kubernetes(api) => api.set_broken(false),
-            Self::Etcd(server, _) => server.up().await,
+            Self::Etcd(server, _) => server.launch().await,
         }
     }
 }

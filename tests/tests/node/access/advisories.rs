@@ -6,7 +6,7 @@ use tests::node::{Node, NodeOptions};
 use tests::packet::{Connect, PublishOut, Version, Will, subscribe};
 use tests::raw::Raw;
 use tests::read::Packet;
-use tests::users::Files;
+use tests::users::AuthFiles;
 
 async fn client(node: &Node, id: &str, user: &str) -> Raw {
     Raw::connect(node.mqtt(), &Connect::v5(id).login(user, user)).await
@@ -14,7 +14,7 @@ async fn client(node: &Node, id: &str, user: &str) -> Raw {
 
 #[tokio::test]
 async fn client_id_with_placeholder_is_literal() {
-    let files = Files::new(&["ann"], "allow all all c/%c/#\n");
+    let files = AuthFiles::new(&["ann"], "allow all all c/%c/#\n");
     let node = Node::start(files.node()).await;
     for id in [".*", "c1|c2", "[a-z]{1}", "c?", "^", "%c", "%u", "${clientid}", "$1", "\\", "a b", "*"] {
         let mut client = client(&node, id, "ann").await;
@@ -28,7 +28,7 @@ async fn client_id_with_placeholder_is_literal() {
 #[tokio::test]
 async fn client_id_cannot_inject_rewritten_topic() {
     let rule = r#"[{action = "publish", source = "in/#", regex = "^in/(.+)$", destination = "out/%c/%u/$1"}]"#;
-    let node = Node::start(NodeOptions::alone("n1").set("rewrite", rule)).await;
+    let node = Node::start(NodeOptions::single("n1").set("rewrite", rule)).await;
     let mut watcher = Raw::connect(node.mqtt(), &Connect::v5("watcher")).await;
     watcher.subscribe("#", 0).await;
     // If a name could be more than a part of one level, the topic stays unchanged.
@@ -49,8 +49,8 @@ async fn client_id_cannot_inject_rewritten_topic() {
 }
 
 #[tokio::test]
-async fn no_prefix_replay_or_group_is_a_way_around_the_rules() {
-    let files = Files::new(&["admin", "ann"], "allow user admin all #\nallow user ann all open/#\n");
+async fn prefixes_and_wills_cannot_bypass_rules() {
+    let files = AuthFiles::new(&["admin", "ann"], "allow user admin all #\nallow user ann all open/#\n");
     let node = Node::start(files.node()).await;
     let mut admin = client(&node, "admin", "admin").await;
     admin.publish_retained("shut/x", b"retained", 1).await;
@@ -77,12 +77,12 @@ async fn no_prefix_replay_or_group_is_a_way_around_the_rules() {
 
 #[tokio::test]
 async fn extreme_keep_alive_is_capped() {
-    let node = Node::start(NodeOptions::alone("n1").set("mqtt.max_keep_alive", "1")).await;
+    let node = Node::start(NodeOptions::single("n1").set("mqtt.max_keep_alive", "1")).await;
     let started = Instant::now();
     let mut silent = vec![];
     for keep_alive in [0, 65_535] {
         let connect = Connect::v5(&format!("new{keep_alive}")).keep_alive(keep_alive);
-        let (client, connack) = Raw::connect_with_answer(node.mqtt(), &connect).await;
+        let (client, connack) = Raw::connect_with_ack(node.mqtt(), &connect).await;
         assert_eq!(connack.properties.number(0x13), Some(1), "Server Keep Alive for {keep_alive}");
         silent.push((client, Some(0x8d)));
     }
@@ -96,8 +96,8 @@ async fn extreme_keep_alive_is_capped() {
 }
 
 #[tokio::test]
-async fn topics_that_begin_with_a_dollar_end_nobody() {
-    let mut node = Node::start(NodeOptions::alone("n1")).await;
+async fn dollar_topics_do_not_crash_the_node() {
+    let mut node = Node::start(NodeOptions::single("n1")).await;
     let topics = [
         "$",
         "$/",
@@ -144,10 +144,10 @@ async fn topics_that_begin_with_a_dollar_end_nobody() {
                 client.expect_close().await;
             }
             let will = Connect::new(version, "dies").will(Will::new(topic, "x"));
-            Raw::try_connect(node.mqtt(), &will).await.0.abandon();
+            Raw::try_connect(node.mqtt(), &will).await.0.abort();
         }
     }
-    Raw::connect(node.mqtt(), &Connect::v5("witness")).await.fence().await;
+    Raw::connect(node.mqtt(), &Connect::v5("witness")).await.ping().await;
     assert_eq!(node.exit_status(), None);
     assert!(!node.log().contains("panicked"), "{}", node.log());
 }

@@ -6,11 +6,11 @@ use tests::node::{Node, NodeOptions};
 use tests::packet::{Connect, Version};
 use tests::raw::Raw;
 use tests::read::Packet;
-use tests::wait::{SOON, eventually};
+use tests::wait::{MAX_WAIT, eventually};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
 /// Another address of this machine.
-const ELSEWHERE: &str = "127.0.0.2:0";
+const OTHER_ADDRESS: &str = "127.0.0.2:0";
 
 async fn code_from(node: &Node, from: &str, connect: &Connect) -> u8 {
     let from: SocketAddr = from.parse().unwrap();
@@ -19,21 +19,21 @@ async fn code_from(node: &Node, from: &str, connect: &Connect) -> u8 {
 
 #[tokio::test]
 async fn network_ban_expires() {
-    let options = NodeOptions::alone("n1").set("auth.identities", "true");
+    let options = NodeOptions::single("n1").set("auth.identities", "true");
     let mut node = Node::start(options.set("listeners.tcp.default.allow_anonymous", "true")).await;
     let refused = node.ctl().run(&["banned", "add", "ip", "127.0.0.0/8"]).await;
     assert!(refused.code == 1 && refused.stderr.contains("--yes"), "{}: {}", refused.code, refused.stderr);
     node.ctl().run(&["banned", "add", "ip", "127.0.0.2/31", "--reason", "scan"]).await.ok();
     let old = Connect::v311("old");
-    assert_eq!(code_from(&node, ELSEWHERE, &Connect::v5("a")).await, 0x8a);
-    assert_eq!(code_from(&node, ELSEWHERE, &old).await, 5);
+    assert_eq!(code_from(&node, OTHER_ADDRESS, &Connect::v5("a")).await, 0x8a);
+    assert_eq!(code_from(&node, OTHER_ADDRESS, &old).await, 5);
     assert_eq!(code_from(&node, "127.0.0.1:0", &old).await, 0);
 
     node.terminate().await;
     node.restart().await;
-    assert_eq!(code_from(&node, ELSEWHERE, &old).await, 5, "a ban outlives the process");
+    assert_eq!(code_from(&node, OTHER_ADDRESS, &old).await, 5, "a ban outlives the process");
     node.ctl().run(&["banned", "add", "ip", "127.0.0.2/31", "--for", "1s"]).await.ok();
-    eventually(SOON, "the ban ends", async || match code_from(&node, ELSEWHERE, &old).await {
+    eventually(MAX_WAIT, "the ban ends", async || match code_from(&node, OTHER_ADDRESS, &old).await {
         0 => Ok(()),
         code => Err(format!("{code}")),
     })
@@ -47,7 +47,7 @@ async fn ban_works_behind_a_load_balancer() {
     let file = |name: &str| directory.path().join(name).display().to_string();
     std::fs::write(file("server.pem"), made.cert.pem()).unwrap();
     std::fs::write(file("server.key"), made.signing_key.serialize_pem()).unwrap();
-    let mut options = NodeOptions::alone("n1").set("auth.identities", "true");
+    let mut options = NodeOptions::single("n1").set("auth.identities", "true");
     for kind in ["tcp", "tls"] {
         options = options.set(&format!("listeners.{kind}.default.proxy_protocol"), "true");
     }
@@ -71,7 +71,7 @@ async fn ban_works_behind_a_load_balancer() {
 
 #[tokio::test]
 async fn tenant_ban_spares_other_tenants() {
-    let mut options = NodeOptions::alone("n1").set("auth.identities", "true");
+    let mut options = NodeOptions::single("n1").set("auth.identities", "true");
     options = options.set("listeners.tcp.default.allow_anonymous", "true");
     for (name, value) in [("bind", "127.0.0.1:0"), ("allow_anonymous", "true"), ("tenant", "acme")] {
         options = options.set(&format!("listeners.tcp.acme.{name}"), value);
@@ -89,7 +89,7 @@ async fn tenant_ban_spares_other_tenants() {
         assert_eq!(banned["nodes"][0]["closed"], 1, "{words}: {banned}");
         assert_eq!(client.expect_close().await, Some(0x87), "{words}");
     }
-    ours.fence().await;
+    ours.ping().await;
     let code = async |address, connect: &Connect| Raw::try_connect(address, connect).await.1.code;
     let ann = |secret: &str| Connect::v5("c").login("ann", secret);
     assert_eq!((code(acme, &ann(&of_acme)).await, code(node.mqtt(), &ann(&of_all)).await), (0x8a, 0));

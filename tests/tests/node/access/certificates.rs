@@ -61,7 +61,7 @@ async fn connect(
 
 #[tokio::test]
 async fn revoked_certificate_ends_tls_sessions() {
-    let (node, directory) = start(NodeOptions::alone("n1"), &["pump", "fan"]).await;
+    let (node, directory) = start(NodeOptions::single("n1"), &["pump", "fan"]).await;
     let (pump, fan) = (client(directory.path(), "pump"), client(directory.path(), "fan"));
     let file = |name: &str| directory.path().join(format!("{name}.pem")).display().to_string();
     let anybody = Connect::v5("p1");
@@ -92,8 +92,8 @@ async fn revoked_certificate_ends_tls_sessions() {
 }
 
 #[tokio::test]
-async fn tenants_have_users_of_the_same_name_who_are_not_each_other() {
-    let options = NodeOptions::alone("n1").set("listeners.tcp.acme.bind", "127.0.0.1:0");
+async fn tenants_separate_users_with_one_name() {
+    let options = NodeOptions::single("n1").set("listeners.tcp.acme.bind", "127.0.0.1:0");
     let (node, directory) = start(options.set("listeners.tcp.acme.tenant", "acme"), &[]).await;
     let rules = directory.path().join("rules");
     std::fs::write(&rules, "allow all all acme/%u\n").unwrap();

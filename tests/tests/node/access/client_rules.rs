@@ -7,7 +7,7 @@ use tests::raw::Raw;
 
 #[tokio::test]
 async fn client_id_rules_come_first() {
-    let node = Node::start(NodeOptions::alone("n1").set("auth.identities", "true")).await;
+    let node = Node::start(NodeOptions::single("n1").set("auth.identities", "true")).await;
     let folder = tempfile::tempdir().unwrap();
     let file = |name: &str, text: &str| {
         let path = folder.path().join(name);

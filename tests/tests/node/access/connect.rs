@@ -1,32 +1,32 @@
 //! Who may connect, and who owns a session.
 
 use linux_keyutils::{KeyRing, KeyRingIdentifier};
-use tests::cluster::{Cluster, MEMBERSHIP};
+use tests::cluster::{CONVERGE_TIMEOUT, Cluster};
 use tests::node::{Node, NodeOptions};
 use tests::packet::{Connect, PINGREQ, Version, Will};
 use tests::raw::Raw;
 use tests::read::Packet;
-use tests::users::Files;
-use tests::wait::{SOON, eventually};
+use tests::users::AuthFiles;
+use tests::wait::{MAX_WAIT, eventually};
 
-const ALL: &str = "allow all all #\n";
+const ALLOW_ALL: &str = "allow all all #\n";
 
-async fn code(node: &Node, connect: &Connect) -> u8 {
+async fn connack_code(node: &Node, connect: &Connect) -> u8 {
     Raw::try_connect(node.mqtt(), connect).await.1.code
 }
 
 #[tokio::test]
-async fn a_user_gets_in_by_password_and_nobody_else_does() {
-    let files = Files::new(&["ann"], ALL);
+async fn login_needs_the_right_password() {
+    let files = AuthFiles::new(&["ann"], ALLOW_ALL);
     let node = Node::start(files.node()).await;
     for (version, bad, unauthorised) in [(Version::V31, 4, 5), (Version::V311, 4, 5), (Version::V5, 0x86, 0x87)] {
         let connect = || Connect::new(version, "c1");
         for _ in 0..2 {
-            assert_eq!(code(&node, &connect().login("ann", "ann")).await, 0, "{version:?}");
-            assert_eq!(code(&node, &connect().login("ann", "wrong")).await, bad, "{version:?}");
-            assert_eq!(code(&node, &connect().login("bob", "ann")).await, bad, "{version:?}");
+            assert_eq!(connack_code(&node, &connect().login("ann", "ann")).await, 0, "{version:?}");
+            assert_eq!(connack_code(&node, &connect().login("ann", "wrong")).await, bad, "{version:?}");
+            assert_eq!(connack_code(&node, &connect().login("bob", "ann")).await, bad, "{version:?}");
         }
-        assert_eq!(code(&node, &connect()).await, unauthorised, "{version:?}: no user name");
+        assert_eq!(connack_code(&node, &connect()).await, unauthorised, "{version:?}: no user name");
     }
     let metrics = node.ctl().run(&["broker", "metrics"]).await.ok();
     assert_eq!(metrics["authentication.success"], 6);
@@ -36,15 +36,15 @@ async fn a_user_gets_in_by_password_and_nobody_else_does() {
 
 #[tokio::test]
 async fn anonymous_listener_refuses_wrong_passwords() {
-    let files = Files::new(&["ann"], ALL);
+    let files = AuthFiles::new(&["ann"], ALLOW_ALL);
     let node = Node::start(files.node().set("listeners.tcp.default.allow_anonymous", "true")).await;
-    assert_eq!(code(&node, &Connect::v5("c1")).await, 0);
-    assert_eq!(code(&node, &Connect::v5("c1").login("ann", "wrong")).await, 0x86);
+    assert_eq!(connack_code(&node, &Connect::v5("c1")).await, 0);
+    assert_eq!(connack_code(&node, &Connect::v5("c1").login("ann", "wrong")).await, 0x86);
 }
 
 #[tokio::test]
 async fn empty_user_name_counts_as_none() {
-    let files = Files::new(&["ann"], "allow user ann all #\nallow all all open/#\n");
+    let files = AuthFiles::new(&["ann"], "allow user ann all #\nallow all all open/#\n");
     let node = Node::start(files.node().set("listeners.tcp.default.allow_anonymous", "true")).await;
     for (version, denied) in [(Version::V311, 0x80), (Version::V5, 0x87)] {
         for password in [None, Some(Vec::new()), Some(b"ann".to_vec())] {
@@ -58,38 +58,38 @@ async fn empty_user_name_counts_as_none() {
 
 #[tokio::test]
 async fn empty_user_name_is_refused_without_anonymous_clients() {
-    let files = Files::new(&["ann"], ALL);
+    let files = AuthFiles::new(&["ann"], ALLOW_ALL);
     let node = Node::start(files.node()).await;
     for (version, bad) in [(Version::V31, 4), (Version::V311, 4), (Version::V5, 0x86)] {
         for password in ["", "ann"] {
-            assert_eq!(code(&node, &Connect::new(version, "c1").login("", password)).await, bad, "{version:?}");
+            assert_eq!(connack_code(&node, &Connect::new(version, "c1").login("", password)).await, bad, "{version:?}");
         }
     }
 }
 
 #[tokio::test]
-async fn who_is_refused_disturbs_nobody_who_is_connected() {
-    let files = Files::new(&["ann", "bob"], ALL);
+async fn refused_connect_takes_no_session_over() {
+    let files = AuthFiles::new(&["ann", "bob"], ALLOW_ALL);
     let node = Node::start(files.node()).await;
     let mut ann = Raw::connect(node.mqtt(), &Connect::v5("c1").login("ann", "ann")).await;
-    assert_eq!(code(&node, &Connect::v5("c1").login("ann", "wrong")).await, 0x86);
-    assert_eq!(code(&node, &Connect::v5("c1")).await, 0x87);
+    assert_eq!(connack_code(&node, &Connect::v5("c1").login("ann", "wrong")).await, 0x86);
+    assert_eq!(connack_code(&node, &Connect::v5("c1")).await, 0x87);
     for clean in [true, false] {
         let mut thief = Connect::v5("c1").login("bob", "bob");
         thief.clean = clean;
-        assert_eq!(code(&node, &thief).await, 0x87, "another user took the client id, clean {clean}");
+        assert_eq!(connack_code(&node, &thief).await, 0x87, "another user took the client id, clean {clean}");
         thief.version = Version::V311;
-        assert_eq!(code(&node, &thief).await, 5, "another user took the client id, clean {clean}");
+        assert_eq!(connack_code(&node, &thief).await, 5, "another user took the client id, clean {clean}");
     }
     ann.expect_silence().await;
-    let (_, connack) = Raw::connect_with_answer(node.mqtt(), &Connect::v5("c1").login("ann", "ann")).await;
+    let (_, connack) = Raw::connect_with_ack(node.mqtt(), &Connect::v5("c1").login("ann", "ann")).await;
     assert!(!connack.session_present);
     assert_eq!(ann.expect_close().await, Some(0x8E), "its own user takes it over");
 }
 
 #[tokio::test]
-async fn a_session_that_waits_for_its_user_is_resumed_by_no_other() {
-    let files = Files::new(&["ann", "bob"], ALL);
+async fn other_user_cannot_resume_a_session() {
+    let files = AuthFiles::new(&["ann", "bob"], ALLOW_ALL);
     let node = Node::start(files.node()).await;
     let connect = || Connect::v5("c1").persistent();
     let mut ann = Raw::connect(node.mqtt(), &connect().login("ann", "ann")).await;
@@ -97,46 +97,46 @@ async fn a_session_that_waits_for_its_user_is_resumed_by_no_other() {
     ann.disconnect().await;
     let mut bob = Raw::connect(node.mqtt(), &Connect::v5("c2").login("bob", "bob")).await;
     bob.publish("secret", b"for ann", 1).await;
-    assert_eq!(code(&node, &connect().login("bob", "bob")).await, 0x87);
-    let (mut ann, connack) = Raw::connect_with_answer(node.mqtt(), &connect().login("ann", "ann")).await;
+    assert_eq!(connack_code(&node, &connect().login("bob", "bob")).await, 0x87);
+    let (mut ann, connack) = Raw::connect_with_ack(node.mqtt(), &connect().login("ann", "ann")).await;
     assert!(connack.session_present);
     assert_eq!(ann.receive().await.text(), "for ann");
 }
 
 #[tokio::test]
-async fn a_will_that_is_not_allowed_is_refused_with_its_connect() {
-    let files = Files::new(&["ann"], "allow user ann publish mine/#\n");
+async fn denied_will_refuses_the_connect() {
+    let files = AuthFiles::new(&["ann"], "allow user ann publish mine/#\n");
     let node = Node::start(files.node()).await;
     let connect = |topic| Connect::v5("c1").login("ann", "ann").will(Will::new(topic, "gone"));
-    assert_eq!(code(&node, &connect("yours/x")).await, 0x87);
-    assert_eq!(code(&node, &connect("$SYS/x")).await, 0x87);
-    assert_eq!(code(&node, &connect("mine/x")).await, 0);
+    assert_eq!(connack_code(&node, &connect("yours/x")).await, 0x87);
+    assert_eq!(connack_code(&node, &connect("$SYS/x")).await, 0x87);
+    assert_eq!(connack_code(&node, &connect("mine/x")).await, 0);
 }
 
 #[tokio::test]
-async fn a_will_is_asked_about_again_when_it_is_sent() {
-    let files = Files::new(&["ann", "bob"], "allow all publish w/#\nallow user bob all #\n");
+async fn will_is_authorized_again_when_sent() {
+    let files = AuthFiles::new(&["ann", "bob"], "allow all publish w/#\nallow user bob all #\n");
     let node = Node::start(files.node()).await;
     let mut bob = Raw::connect(node.mqtt(), &Connect::v5("watcher").login("bob", "bob")).await;
     bob.subscribe("#", 0).await;
     let ann = Raw::connect(node.mqtt(), &Connect::v5("c1").login("ann", "ann").will(Will::new("w/x", "gone"))).await;
     files.write_rules("allow user bob all #\n");
     assert_eq!(node.ctl().run(&["auth", "reload"]).await.code, 0);
-    ann.abandon();
+    ann.abort();
     // If a will is sent, that happens before the client counts as disconnected.
-    tests::wait::eventually(tests::wait::SOON, "the client is gone", async || {
+    tests::wait::eventually(tests::wait::MAX_WAIT, "the client is gone", async || {
         let count = node.ctl().run(&["clients", "count"]).await.ok();
         if count["total"] == 1 { Ok(()) } else { Err(count.to_string()) }
     })
     .await;
     bob.publish("after", b"", 1).await;
-    let came = bob.fence().await;
+    let came = bob.ping().await;
     assert!(matches!(&came[..], [Packet::Publish(publish)] if publish.topic == "after"), "{came:?}");
 }
 
 /// A node that checks one password at a time, and refuses other clients meanwhile. On a busy machine, a slow check takes
 /// longer than the default timeout of a CONNECT.
-fn with_one_check(files: &Files) -> NodeOptions {
+fn with_one_hash_thread(files: &AuthFiles) -> NodeOptions {
     files.node().set("mqtt.connect_timeout", "5m").set("auth.hash_threads", "1").set("auth.hash_queue", "0")
 }
 
@@ -144,7 +144,7 @@ fn with_one_check(files: &Files) -> NodeOptions {
 async fn begin_slow_check(node: &Node, password: &str, count: u64) -> Raw {
     let mut slow = Raw::open(node.mqtt(), Version::V5).await;
     slow.send(&Connect::v5("c2").login("slow", password).encode()).await;
-    eventually(SOON, "the CONNECT has come", async || {
+    eventually(MAX_WAIT, "the CONNECT has come", async || {
         let metrics = node.ctl().run(&["broker", "metrics"]).await.ok();
         if metrics["packets.connect.received"] == count { Ok(()) } else { Err(metrics.to_string()) }
     })
@@ -154,14 +154,14 @@ async fn begin_slow_check(node: &Node, password: &str, count: u64) -> Raw {
 
 #[tokio::test]
 async fn slow_password_check_delays_nobody_else() {
-    let files = Files::new(&["ann"], ALL);
+    let files = AuthFiles::new(&["ann"], ALLOW_ALL);
     files.add_slow_user("slow");
-    let node = Node::start(with_one_check(&files).set("node.workers", "1")).await;
+    let node = Node::start(with_one_hash_thread(&files).set("node.workers", "1")).await;
     let mut ann = Raw::connect(node.mqtt(), &Connect::v5("c1").login("ann", "ann")).await;
     let mut slow = begin_slow_check(&node, "slow", 2).await;
-    assert_eq!(code(&node, &Connect::v5("c3").login("bob", "bob")).await, 0x89);
-    assert_eq!(code(&node, &Connect::v311("c3").login("bob", "bob")).await, 3);
-    assert_eq!(code(&node, &Connect::v5("c4").login("ann", "ann")).await, 0, "ann was checked before");
+    assert_eq!(connack_code(&node, &Connect::v5("c3").login("bob", "bob")).await, 0x89);
+    assert_eq!(connack_code(&node, &Connect::v311("c3").login("bob", "bob")).await, 3);
+    assert_eq!(connack_code(&node, &Connect::v5("c4").login("ann", "ann")).await, 0, "ann was checked before");
     ann.send(PINGREQ).await;
     assert_eq!(ann.expect().await, Packet::Pingresp);
     let metrics = node.ctl().run(&["broker", "metrics"]).await.ok();
@@ -178,17 +178,17 @@ async fn slow_password_check_delays_nobody_else() {
 
 #[tokio::test]
 async fn slow_check_ends_with_server_busy() {
-    let files = Files::new(&[], ALL);
+    let files = AuthFiles::new(&[], ALLOW_ALL);
     files.add_slow_user("slow");
     let node = Node::start(files.node().set("mqtt.connect_timeout", "100ms")).await;
-    assert_eq!(code(&node, &Connect::v5("c1").login("slow", "slow")).await, 0x89);
+    assert_eq!(connack_code(&node, &Connect::v5("c1").login("slow", "slow")).await, 0x89);
 }
 
 #[tokio::test]
 async fn session_belongs_to_its_user_everywhere() {
-    let files = Files::new(&["ann", "bob"], ALL);
+    let files = AuthFiles::new(&["ann", "bob"], ALLOW_ALL);
     let mut cluster = Cluster::start_with(3, |mut options| {
-        options.sets.extend(files.node().sets);
+        options.settings.extend(files.node().settings);
         options
     })
     .await;
@@ -201,13 +201,17 @@ async fn session_belongs_to_its_user_everywhere() {
             for clean in [true, false] {
                 let mut connect = Connect::v5(id).login("bob", "bob");
                 connect.clean = clean;
-                assert_eq!(code(&cluster.nodes[thief], &connect).await, 0x87, "{id} at {thief}, connected");
+                assert_eq!(connack_code(&cluster.nodes[thief], &connect).await, 0x87, "{id} at {thief}, connected");
             }
         }
         owner.expect_silence().await;
         owner.disconnect().await;
-        assert_eq!(code(&cluster.nodes[1], &Connect::v311(id).login("bob", "bob")).await, 5, "{id}: its session waits");
-        let (_ann, connack) = Raw::connect_with_answer(cluster.nodes[0].mqtt(), &ann(id)).await;
+        assert_eq!(
+            connack_code(&cluster.nodes[1], &Connect::v311(id).login("bob", "bob")).await,
+            5,
+            "{id}: its session waits"
+        );
+        let (_ann, connack) = Raw::connect_with_ack(cluster.nodes[0].mqtt(), &ann(id)).await;
         assert!(connack.session_present, "{id}: nothing was taken");
     }
     let (ended, moved, kept) = (&ids[0], &ids[1], &ids[2]);
@@ -215,19 +219,19 @@ async fn session_belongs_to_its_user_everywhere() {
     let mut clean = ann(ended);
     (clean.clean, clean.properties) = (true, vec![]);
     Raw::connect(cluster.nodes[0].mqtt(), &clean).await.disconnect().await;
-    eventually(SOON, "the id is free", async || {
-        match code(&cluster.nodes[1], &Connect::v5(ended).login("bob", "bob")).await {
+    eventually(MAX_WAIT, "the id is free", async || {
+        match connack_code(&cluster.nodes[1], &Connect::v5(ended).login("bob", "bob")).await {
             0 => Ok(()),
             code => Err(format!("0x{code:02x}")),
         }
     })
     .await;
     // The session follows its own user.
-    assert_eq!(code(&cluster.nodes[2], &ann(moved)).await, 0);
-    assert_eq!(code(&cluster.nodes[1], &Connect::v5(moved).login("bob", "bob")).await, 0x87);
+    assert_eq!(connack_code(&cluster.nodes[2], &ann(moved)).await, 0);
+    assert_eq!(connack_code(&cluster.nodes[1], &Connect::v5(moved).login("bob", "bob")).await, 0x87);
     // The node dies, together with its sessions.
     cluster.nodes[0].kill9();
-    eventually(MEMBERSHIP, "the id of a session that died is free", async || {
+    eventually(CONVERGE_TIMEOUT, "the id of a session that died is free", async || {
         let (_client, connack) =
             Raw::try_connect(cluster.nodes[1].mqtt(), &Connect::v5(kept).login("bob", "bob")).await;
         if connack.code == 0 { Ok(()) } else { Err(format!("0x{:02x}", connack.code)) }
@@ -236,19 +240,19 @@ async fn session_belongs_to_its_user_everywhere() {
 }
 
 #[tokio::test]
-async fn right_password_is_known_after_a_restart() {
+async fn password_cache_survives_restart() {
     if KeyRing::from_special_id(KeyRingIdentifier::User, true).is_err() {
         return println!("SKIPPED: the kernel has no key rings");
     }
-    let (files, data) = (Files::new(&[], ALL), tempfile::tempdir().unwrap());
+    let (files, data) = (AuthFiles::new(&[], ALLOW_ALL), tempfile::tempdir().unwrap());
     files.add_slow_user("slow");
     let place = data.path().join("data");
-    let options = with_one_check(&files).set("node.data_dir", &place.display().to_string());
+    let options = with_one_hash_thread(&files).set("node.data_dir", &place.display().to_string());
     let mut before = Node::start(options.clone()).await;
-    let mut first = begin_slow_check(&before, "slow", 1).await.patient(SOON * 15);
+    let mut first = begin_slow_check(&before, "slow", 1).await.timeout(MAX_WAIT * 15);
     assert!(matches!(first.expect().await, Packet::Connack(connack) if connack.code == 0));
     first.disconnect().await;
-    eventually(SOON, "the node saves the digest after its CONNACK", async || {
+    eventually(MAX_WAIT, "the node saves the digest after its CONNACK", async || {
         let saved = std::fs::read(place.join("passwords.brokerd")).unwrap_or_default();
         if saved.is_empty() { Err("the file is missing or empty".to_owned()) } else { Ok(()) }
     })
@@ -256,6 +260,6 @@ async fn right_password_is_known_after_a_restart() {
     before.terminate().await;
     let node = Node::start(options).await;
     let _busy = begin_slow_check(&node, "wrong", 1).await;
-    assert_eq!(code(&node, &Connect::v5("c1").login("slow", "slow")).await, 0);
-    assert_eq!(code(&node, &Connect::v5("c1").login("slow", "Slow")).await, 0x89);
+    assert_eq!(connack_code(&node, &Connect::v5("c1").login("slow", "slow")).await, 0);
+    assert_eq!(connack_code(&node, &Connect::v5("c1").login("slow", "Slow")).await, 0x89);
 }

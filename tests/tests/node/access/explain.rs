@@ -3,11 +3,11 @@
 use tests::node::Node;
 use tests::packet::Connect;
 use tests::raw::Raw;
-use tests::users::Files;
+use tests::users::AuthFiles;
 
 #[tokio::test]
 async fn explain_names_the_deciding_rule() {
-    let files = Files::new(&["ann"], "# of all\nallow user ann all plant/#\n");
+    let files = AuthFiles::new(&["ann"], "# of all\nallow user ann all plant/#\n");
     let node = Node::start(files.node().set("auth.identities", "true")).await;
     let rules = files.rules().with_extension("group");
     std::fs::write(&rules, "allow all publish sensors/%u/#\n# but\ndeny all publish commands/#\nallow all all #\n")

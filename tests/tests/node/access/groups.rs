@@ -6,14 +6,14 @@ use tests::packet::Connect;
 use tests::raw::Raw;
 
 fn options() -> NodeOptions {
-    NodeOptions::alone("n1").set("auth.identities", "true").set("persistence.backend", "disk")
+    NodeOptions::single("n1").set("auth.identities", "true").set("persistence.backend", "disk")
 }
 
 async fn ctl(node: &Node, words: &str) -> Value {
     node.ctl().run(&words.split(' ').collect::<Vec<_>>()).await.ok()
 }
 
-async fn devices(node: &Node) -> tempfile::NamedTempFile {
+async fn add_devices_group(node: &Node) -> tempfile::NamedTempFile {
     let rules = tempfile::NamedTempFile::new().unwrap();
     std::fs::write(rules.path(), "allow all all d/%u/#\n").unwrap();
     ctl(node, &format!("groups set devices {}", rules.path().display())).await;
@@ -25,9 +25,9 @@ async fn connect(node: &Node, name: &str, added: &Value) -> Raw {
 }
 
 #[tokio::test]
-async fn without_a_group_it_may_do_nothing() {
+async fn user_without_group_has_no_permissions() {
     let node = Node::start(options()).await;
-    let _rules = devices(&node).await;
+    let _rules = add_devices_group(&node).await;
     let added = node.ctl().table(&["users", "add", "new"]).await;
     assert!(added.stderr.contains("brokerctl users edit --group GROUP new"), "{added:?}");
     ctl(&node, "groups set nameless").await;
@@ -56,14 +56,14 @@ async fn without_a_group_it_may_do_nothing() {
 
 /// With `auth.unrestricted_users`, a node creates the same rows as the previous release.
 #[tokio::test]
-async fn released_users_keep_what_they_may_do() {
+async fn users_of_previous_release_keep_permissions() {
     let data = tempfile::tempdir().unwrap();
     let options = || options().set("node.data_dir", &data.path().display().to_string());
     let mut former = Node::start(options().set("auth.unrestricted_users", "true")).await;
     let added = ctl(&former, "users add old").await;
     former.terminate().await;
     let node = Node::start(options()).await;
-    let _rules = devices(&node).await;
+    let _rules = add_devices_group(&node).await;
     ctl(&node, "users limit old --messages-rate 1000").await;
     let mut old = connect(&node, "old", &added).await;
     assert_eq!(old.subscribe("#", 1).await, 1);

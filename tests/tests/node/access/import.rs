@@ -2,32 +2,33 @@
 
 use std::path::Path;
 
-use tests::ctl::Answer;
+use tests::ctl::CtlOutput;
 use tests::node::{Node, NodeOptions};
 use tests::packet::Connect;
 use tests::raw::Raw;
 
 /// Hashes of the password `right`, from mosquitto_passwd 2.0 and from EMQX with its defaults.
-const MOSQUITTO: &str =
+const MOSQUITTO_HASH: &str =
     "$7$101$q7lheROugXDTmB+5$yO0tzqjcTRrlQahrxsqo7j5I32iPOhT3JtilDbc3CozB1C072KISuRug97kWoMl3mINaVavxWU7gPAZ1c3lKqQ==";
-const EMQX: &str = "5d5ad6b49991058f76455600fa1e93af4790a19ace478344edeed4d439ffef2b,de1024f462fb83910fd13151bd4bd235";
+const EMQX_HASH: &str =
+    "5d5ad6b49991058f76455600fa1e93af4790a19ace478344edeed4d439ffef2b,de1024f462fb83910fd13151bd4bd235";
 
-async fn import(node: &Node, directory: &Path, text: &str, flags: &[&str]) -> Answer {
+async fn import(node: &Node, directory: &Path, text: &str, flags: &[&str]) -> CtlOutput {
     let file = directory.join("users");
     std::fs::write(&file, text).unwrap();
     let file = file.display().to_string();
     node.ctl().run(&[&["users", "import", &file], flags].concat()).await
 }
 
-async fn code(node: &Node, name: &str, password: &str) -> u8 {
+async fn connack_code(node: &Node, name: &str, password: &str) -> u8 {
     Raw::try_connect(node.mqtt(), &Connect::v5("c1").login(name, password)).await.1.code
 }
 
 #[tokio::test]
 async fn import_keeps_passwords_or_changes_nothing() {
     let directory = tempfile::tempdir().unwrap();
-    let node = Node::start(NodeOptions::alone("n1").set("auth.identities", "true")).await;
-    let passwords = format!("# of site A\r\nann:{MOSQUITTO}\r\nbob:{MOSQUITTO}\r\n");
+    let node = Node::start(NodeOptions::single("n1").set("auth.identities", "true")).await;
+    let passwords = format!("# of site A\r\nann:{MOSQUITTO_HASH}\r\nbob:{MOSQUITTO_HASH}\r\n");
 
     let wrong = import(&node, directory.path(), &format!("{passwords}carl:hunter2\ndora\n"), &[]).await;
     assert!(wrong.code == 1 && wrong.stderr.contains("line 5: is not `name:hash`"), "{wrong:?}");
@@ -36,27 +37,27 @@ async fn import_keeps_passwords_or_changes_nothing() {
     assert!(!wrong.stderr.contains("hunter2"), "{wrong:?}");
     let tried = import(&node, directory.path(), &passwords, &["--dry-run"]).await.ok();
     assert_eq!((&tried["imported"], &tried["dry_run"]), (&2.into(), &true.into()));
-    assert_ne!(code(&node, "ann", "right").await, 0, "nothing was to be imported so far");
+    assert_ne!(connack_code(&node, "ann", "right").await, 0, "nothing was to be imported so far");
 
     let done = import(&node, directory.path(), &passwords, &[]).await.ok();
     assert_eq!((&done["imported"], &done["kept"]), (&2.into(), &0.into()));
-    assert_eq!((code(&node, "ann", "right").await, code(&node, "ann", "wrong").await), (0, 0x86));
+    assert_eq!((connack_code(&node, "ann", "right").await, connack_code(&node, "ann", "wrong").await), (0, 0x86));
 
-    let table = format!("user_id,password_hash,salt,is_superuser\nann,{EMQX},false\neve,{EMQX},false\n");
+    let table = format!("user_id,password_hash,salt,is_superuser\nann,{EMQX_HASH},false\neve,{EMQX_HASH},false\n");
     let done = import(&node, directory.path(), &table, &["--hash", "sha256:prefix"]).await.ok();
     assert_eq!((&done["imported"], &done["kept"]), (&1.into(), &1.into()), "ann is there, and stays as she is");
-    assert_eq!((code(&node, "eve", "right").await, code(&node, "eve", "wrong").await), (0, 0x86));
+    assert_eq!((connack_code(&node, "eve", "right").await, connack_code(&node, "eve", "wrong").await), (0, 0x86));
 }
 
 #[tokio::test]
 async fn emqx_passwords_and_rules() {
     let directory = tempfile::tempdir().unwrap();
-    let node = Node::start(NodeOptions::alone("n1").set("auth.identities", "true")).await;
+    let node = Node::start(NodeOptions::single("n1").set("auth.identities", "true")).await;
     let done = import(&node, directory.path(), "user_id,password,is_superuser\nann,pw a,false\n", &[]).await.ok();
     assert_eq!(done["imported"], 1);
     import(&node, directory.path(), r#"[{"user_id":"c1","password":"pw c"}]"#, &["--by", "client-id"]).await.ok();
-    assert_eq!((code(&node, "ann", "pw a").await, code(&node, "ann", "x").await), (0, 0x86));
-    assert_eq!((code(&node, "whoever", "pw c").await, code(&node, "c1", "x").await), (0, 0x86));
+    assert_eq!((connack_code(&node, "ann", "pw a").await, connack_code(&node, "ann", "x").await), (0, 0x86));
+    assert_eq!((connack_code(&node, "whoever", "pw c").await, connack_code(&node, "c1", "x").await), (0, 0x86));
 
     // Salt and SHA-256 of `right`, as EMQX 4 exports them.
     let hash = "c2FsdGJmNjVkMjYxZjAwZGFmNTE4YzVjMGJlMDllOWZlM2RhMzg2ZDg3N2MwOGZiOWRjZjZjNTg1YTRkMGYxOTQxYjY=";
@@ -70,9 +71,9 @@ async fn emqx_passwords_and_rules() {
 }
 
 #[tokio::test]
-async fn import_takes_no_other_groups_rights() {
+async fn import_refuses_a_conflicting_group() {
     let directory = tempfile::tempdir().unwrap();
-    let node = Node::start(NodeOptions::alone("n1").set("auth.identities", "true")).await;
+    let node = Node::start(NodeOptions::single("n1").set("auth.identities", "true")).await;
     let rules = directory.path().join("rules");
     std::fs::write(&rules, "allow all all #\n").unwrap();
     node.ctl().run(&["groups", "set", "r", &rules.display().to_string()]).await.ok();

@@ -8,7 +8,7 @@ use tests::raw::Raw;
 
 #[tokio::test]
 async fn group_rate_applies_until_own_rate() {
-    let options = NodeOptions::alone("n1").set("auth.identities", "true").set("auth.unrestricted_users", "true");
+    let options = NodeOptions::single("n1").set("auth.identities", "true").set("auth.unrestricted_users", "true");
     let node = Node::start(options).await;
     node.ctl().run(&["groups", "set", "sensors", "--messages-rate", "100"]).await.ok();
     let mut clients = Vec::new();
@@ -28,7 +28,7 @@ async fn group_rate_applies_until_own_rate() {
         for _ in 0..count {
             free.expect_publish().await;
         }
-        client.fence().await;
+        client.ping().await;
         begun.elapsed()
     };
     let paced = last(200, slow).await;

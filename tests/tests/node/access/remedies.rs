@@ -6,11 +6,11 @@ use tests::node::{Node, NodeOptions};
 use tests::packet::{Connect, PublishOut, Version, Will};
 use tests::raw::Raw;
 use tests::tokens::Tokens;
-use tests::wait::{SOON, eventually};
+use tests::wait::{MAX_WAIT, eventually};
 
-async fn told(node: &Node, name: &str, subject: &str) -> (String, String) {
+async fn alarm_advice(node: &Node, name: &str, subject: &str) -> (String, String) {
     let mut found = Value::Null;
-    eventually(SOON, "an alarm", async || {
+    eventually(MAX_WAIT, "an alarm", async || {
         let alarms = node.ctl().run(&["alarms", "list"]).await.ok();
         let is_it = |alarm: &&Value| alarm["name"] == name && alarm["subject"] == subject;
         found = alarms.as_array().unwrap().iter().find(is_it).cloned().unwrap_or_default();
@@ -23,7 +23,7 @@ async fn told(node: &Node, name: &str, subject: &str) -> (String, String) {
 
 #[tokio::test]
 async fn remedy_names_user_and_group() {
-    let node = Node::start(NodeOptions::alone("n1").set("auth.identities", "true")).await;
+    let node = Node::start(NodeOptions::single("n1").set("auth.identities", "true")).await;
     let rules = tempfile::NamedTempFile::new().unwrap();
     std::fs::write(rules.path(), "allow all all d/%u/#\n").unwrap();
     node.ctl().run(&["groups", "set", "pumps", &rules.path().display().to_string()]).await.ok();
@@ -35,7 +35,7 @@ async fn remedy_names_user_and_group() {
     for (name, secret) in [("pump-1", &member), ("pump-2", &alone)] {
         let mut client = Raw::connect(node.mqtt(), &Connect::v5(name).login(name, secret)).await;
         client.send(&denied).await;
-        client.fence().await;
+        client.ping().await;
     }
     for _ in 0..5 {
         for name in ["pump-1", "unknown"] {
@@ -48,7 +48,7 @@ async fn remedy_names_user_and_group() {
         ("login", "pump-1", "brokerctl users rotate pump-1"),
         ("login", "unknown", "brokerctl users add unknown"),
     ] {
-        let (what, command) = told(&node, name, subject).await;
+        let (what, command) = alarm_advice(&node, name, subject).await;
         assert_eq!(command, next, "{what}");
         assert!(!what.contains("_file"), "{what}");
         assert_eq!(next.ends_with("FILE"), what.contains("replaces all rules"), "{what}");
@@ -60,18 +60,18 @@ async fn remedy_names_user_and_group() {
 #[tokio::test]
 async fn remedy_fits_the_cause_of_a_refused_login() {
     let tokens = Tokens::default();
-    let options = tokens.trusted_by(NodeOptions::alone("n1")).set("auth.sources", "identities,jwt");
+    let options = tokens.configure(NodeOptions::single("n1")).set("auth.sources", "identities,jwt");
     let node = Node::start(options).await;
     let add = async |words: &[&str]| {
         node.ctl().run(&[&["users", "add"], words].concat()).await.ok()["secret"].as_str().unwrap().to_owned()
     };
     let (fan, meter) = (add(&["fan"]).await, add(&["meter", "--client-id", "m1", "--client-id", "m2"]).await);
     add(&["shadowed"]).await;
-    let forged = format!("{}AAAA", tokens.of("pump", None));
+    let forged = format!("{}AAAA", tokens.issue("pump", None));
     for _ in 0..5 {
         for connect in [
             Connect::v5("p").login("pump", &forged),
-            Connect::v5("s").login("shadowed", &tokens.of("shadowed", None)),
+            Connect::v5("s").login("shadowed", &tokens.issue("shadowed", None)),
             Connect::v5("f").login("fan", &fan).will(Will::new("forbidden", "gone")),
             Connect::v5("m3").login("meter", &meter),
         ] {
@@ -84,7 +84,7 @@ async fn remedy_fits_the_cause_of_a_refused_login() {
         ("fan", "its will", "brokerctl trace client f"),
         ("meter", "ids that you leave out are refused", "brokerctl users show meter"),
     ] {
-        let (what, command) = told(&node, "login", user).await;
+        let (what, command) = alarm_advice(&node, "login", user).await;
         assert!(what.contains(cause) && command == next, "{what} -> {command}");
     }
 }

@@ -5,7 +5,7 @@ use tests::node::Node;
 use tests::packet::{self, Connect, PublishOut};
 use tests::raw::Raw;
 use tests::read::Packet;
-use tests::users::Files;
+use tests::users::AuthFiles;
 
 const ADMIN: &str = "allow user admin all #\n";
 
@@ -19,7 +19,7 @@ async fn reload(node: &Node) -> serde_json::Value {
 
 #[tokio::test]
 async fn denied_publish_reaches_nobody() {
-    let files = Files::new(&["admin", "ann"], &format!("{ADMIN}allow user ann publish devices/%c/#\n"));
+    let files = AuthFiles::new(&["admin", "ann"], &format!("{ADMIN}allow user ann publish devices/%c/#\n"));
     let node = Node::start(files.node()).await;
     let mut admin = client(&node, Connect::v5("admin"), "admin").await;
     admin.subscribe("#", 2).await;
@@ -46,11 +46,11 @@ async fn denied_publish_reaches_nobody() {
 
 #[tokio::test]
 async fn denied_v3_publisher_may_be_closed() {
-    let files = Files::new(&["ann"], "");
+    let files = AuthFiles::new(&["ann"], "");
     let node = Node::start(files.node().set("mqtt.deny_action", "disconnect")).await;
     let mut old = client(&node, Connect::v311("c1"), "ann").await;
     old.send(&PublishOut::new("x", b"", 1, 1).encode(packet::Version::V311)).await;
-    assert_eq!(old.next_or_end().await, None);
+    assert_eq!(old.next_packet().await, None);
     let mut new = client(&node, Connect::v5("c2"), "ann").await;
     new.send(&PublishOut::new("x", b"", 1, 1).encode(packet::Version::V5)).await;
     assert_eq!(new.expect().await, Packet::Puback(1, 0x87));
@@ -58,8 +58,8 @@ async fn denied_v3_publisher_may_be_closed() {
 }
 
 #[tokio::test]
-async fn a_refused_filter_does_not_stop_the_others_of_its_subscribe() {
-    let files = Files::new(&["admin", "ann"], &format!("{ADMIN}allow user ann subscribe u/%u/#\n"));
+async fn denied_filter_spares_the_other_filters() {
+    let files = AuthFiles::new(&["admin", "ann"], &format!("{ADMIN}allow user ann subscribe u/%u/#\n"));
     let node = Node::start(files.node()).await;
     let mut admin = client(&node, Connect::v5("admin"), "admin").await;
     admin.publish_retained("u/bob/x", b"retained", 1).await;
@@ -75,8 +75,8 @@ async fn a_refused_filter_does_not_stop_the_others_of_its_subscribe() {
 }
 
 #[tokio::test]
-async fn client_ids_and_user_names_with_wildcards_get_nothing_by_them() {
-    let files = Files::new(&["+", "a/b"], "allow all all c/%c/# u/%u\n");
+async fn wildcards_in_names_grant_nothing() {
+    let files = AuthFiles::new(&["+", "a/b"], "allow all all c/%c/# u/%u\n");
     let node = Node::start(files.node()).await;
     for (id, user) in [("#", "+"), ("+", "+"), ("a/b", "a/b")] {
         let mut client = client(&node, Connect::v5(id), user).await;
@@ -89,7 +89,7 @@ async fn client_ids_and_user_names_with_wildcards_get_nothing_by_them() {
 #[tokio::test]
 async fn resumed_session_loses_denied_topics() {
     let files =
-        Files::new(&["admin", "ann"], &format!("{ADMIN}allow all all free\nallow ip 127.0.0.1 subscribe s/#\n"));
+        AuthFiles::new(&["admin", "ann"], &format!("{ADMIN}allow all all free\nallow ip 127.0.0.1 subscribe s/#\n"));
     let node = Node::start(files.node()).await;
     let mut admin = client(&node, Connect::v5("admin"), "admin").await;
     let connect = || Connect::v5("c1").persistent().login("ann", "ann");
@@ -107,8 +107,8 @@ async fn resumed_session_loses_denied_topics() {
 }
 
 #[tokio::test]
-async fn rules_by_address_hold_over_a_restart_for_who_is_away() {
-    let files = Files::new(&["ann"], "allow ip 127.0.0.0/8 all #\n");
+async fn offline_session_keeps_ip_rules_after_restart() {
+    let files = AuthFiles::new(&["ann"], "allow ip 127.0.0.0/8 all #\n");
     let mut node = Node::start(files.node().set("persistence.backend", "disk")).await;
     let connect = || Connect::v5("c1").persistent();
     let mut ann = client(&node, connect(), "ann").await;
@@ -123,7 +123,7 @@ async fn rules_by_address_hold_over_a_restart_for_who_is_away() {
 
 #[tokio::test]
 async fn reload_revokes_subscriptions_and_users() {
-    let files = Files::new(&["admin", "ann", "bob"], &format!("{ADMIN}allow all all #\n"));
+    let files = AuthFiles::new(&["admin", "ann", "bob"], &format!("{ADMIN}allow all all #\n"));
     let node = Node::start(files.node()).await;
     let mut admin = client(&node, Connect::v5("admin"), "admin").await;
     let mut ann = client(&node, Connect::v5("c1"), "ann").await;
@@ -154,7 +154,7 @@ async fn reload_revokes_subscriptions_and_users() {
 
 #[tokio::test]
 async fn faulty_reload_names_the_line() {
-    let files = Files::new(&["ann"], "allow all all a\n");
+    let files = AuthFiles::new(&["ann"], "allow all all a\n");
     let node = Node::start(files.node()).await;
     let mut ann = client(&node, Connect::v5("c1"), "ann").await;
     ann.subscribe("a", 0).await;
@@ -174,26 +174,26 @@ async fn faulty_reload_names_the_line() {
 }
 
 #[tokio::test]
-async fn a_hangup_reads_users_and_rules_again() {
-    let files = Files::new(&["ann"], "allow all all #\n");
+async fn sighup_reloads_users_and_rules() {
+    let files = AuthFiles::new(&["ann"], "allow all all #\n");
     let node = Node::start(files.node()).await;
     let mut ann = client(&node, Connect::v5("c1"), "ann").await;
     files.write_rules("rubbish\n");
-    node.hang_up();
-    tests::wait::eventually(tests::wait::SOON, "the mistake is logged", async || {
+    node.sighup();
+    tests::wait::eventually(tests::wait::MAX_WAIT, "the mistake is logged", async || {
         if node.log().contains("line 1") { Ok(()) } else { Err(node.log()) }
     })
     .await;
     ann.expect_silence().await;
     files.write_rules("allow all all #\n");
     files.write_users(&["bob"]);
-    node.hang_up();
+    node.sighup();
     assert_eq!(ann.expect_close().await, Some(0x87));
 }
 
 #[tokio::test]
-async fn mosquitto_s_programs_log_in_and_are_refused() {
-    let files = Files::new(&["ann", "bob"], "allow user ann all news/#\nallow user bob subscribe #\n");
+async fn mosquitto_clients_follow_the_rules() {
+    let files = AuthFiles::new(&["ann", "bob"], "allow user ann all news/#\nallow user bob subscribe #\n");
     let node = Node::start(files.node()).await;
     let login = |user| ["-u", user, "-P", user];
     let mut subscriber =

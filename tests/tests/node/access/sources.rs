@@ -8,9 +8,9 @@ use tests::binaries;
 use tests::node::Node;
 use tests::packet::Connect;
 use tests::raw::Raw;
-use tests::users::Files;
+use tests::users::AuthFiles;
 
-async fn code(address: SocketAddr, password: &str) -> u8 {
+async fn connack_code(address: SocketAddr, password: &str) -> u8 {
     Raw::try_connect(address, &Connect::v5("a").login("ann", password)).await.1.code
 }
 
@@ -25,13 +25,17 @@ fn add(node: &Node, name: &str, password: &str) {
 
 #[tokio::test]
 async fn first_source_that_knows_the_user_decides() {
-    let files = Files::new(&["ann"], "allow all all #\n");
+    let files = AuthFiles::new(&["ann"], "allow all all #\n");
     let options = files.node().set("auth.identities", "true").set("auth.sources", "identities,file");
     let options = options.set("listeners.tcp.old.bind", "127.0.0.1:0").set("listeners.tcp.old.sources", "file");
     let node = Node::start(options).await;
     let (new, old) = (node.mqtt(), node.listener("tcp:old"));
-    assert_eq!((code(new, "ann").await, code(old, "ann").await), (0, 0), "the table does not know her");
+    assert_eq!((connack_code(new, "ann").await, connack_code(old, "ann").await), (0, 0), "the table does not know her");
     add(&node, "ann", "of the table");
-    assert_eq!((code(new, "of the table").await, code(old, "of the table").await), (0, 0x86));
-    assert_eq!((code(new, "ann").await, code(old, "ann").await), (0x86, 0), "wrong is wrong, whoever comes next");
+    assert_eq!((connack_code(new, "of the table").await, connack_code(old, "of the table").await), (0, 0x86));
+    assert_eq!(
+        (connack_code(new, "ann").await, connack_code(old, "ann").await),
+        (0x86, 0),
+        "wrong is wrong, whoever comes next"
+    );
 }

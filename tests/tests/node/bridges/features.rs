@@ -4,7 +4,7 @@ use tests::node::{Node, NodeOptions};
 use tests::packet::Connect;
 use tests::raw::Raw;
 
-use super::{bridged, has, row};
+use super::{bridge_row, bridged, wait_for_row};
 
 async fn client(node: &Node, name: &str, filter: &str, qos: u8) -> Raw {
     let mut client = Raw::connect(node.mqtt(), &Connect::v5(name)).await;
@@ -14,7 +14,7 @@ async fn client(node: &Node, name: &str, filter: &str, qos: u8) -> Raw {
 
 #[tokio::test]
 async fn state_topic_follows_the_connection_to_the_second_address() {
-    let hub = Node::start(NodeOptions::alone("hub")).await;
+    let hub = Node::start(NodeOptions::single("hub")).await;
     let mut office = client(&hub, "office", "site/state", 1).await;
     let addresses = format!("['mqtt://{}', 'mqtt://{}']", tests::ports::free(), hub.mqtt());
     let options = bridged(hub.mqtt(), "'a/#'").set("bridges.cloud.address", &addresses);
@@ -30,10 +30,10 @@ async fn state_topic_follows_the_connection_to_the_second_address() {
 
 #[tokio::test]
 async fn shared_subscription_fetches_at_qos_2() {
-    let hub = Node::start(NodeOptions::alone("hub")).await;
+    let hub = Node::start(NodeOptions::single("hub")).await;
     let node = Node::start(bridged(hub.mqtt(), "'$share/plants/jobs/# in 2'")).await;
     let mut device = client(&node, "device", "jobs/#", 2).await;
-    has(&node, "state", "up").await;
+    wait_for_row(&node, "state", "up").await;
     let mut office = client(&hub, "office", "nothing", 1).await;
     for number in 0..50 {
         office.publish("jobs/a", number.to_string().as_bytes(), 2).await;
@@ -44,7 +44,7 @@ async fn shared_subscription_fetches_at_qos_2() {
 
 #[tokio::test]
 async fn retain_can_be_cleared_and_the_session_can_be_clean() {
-    let hub = Node::start(NodeOptions::alone("hub")).await;
+    let hub = Node::start(NodeOptions::single("hub")).await;
     let mut office = client(&hub, "office", "a/#", 1).await;
     let options = bridged(hub.mqtt(), "'a/#'").set("bridges.cloud.outgoing_retain", "false");
     let mut node = Node::start(options.set("bridges.cloud.clean_session", "true")).await;
@@ -57,7 +57,7 @@ async fn retain_can_be_cleared_and_the_session_can_be_clean() {
 
 #[tokio::test]
 async fn both_queues_survive_a_kick_and_a_kill() {
-    let hub = Node::start(NodeOptions::alone("hub").set("mqtt.max_packet_size", "1KiB")).await;
+    let hub = Node::start(NodeOptions::single("hub").set("mqtt.max_packet_size", "1KiB")).await;
     let mut office = client(&hub, "office", "a/#", 1).await;
     let mut node = Node::start(bridged(hub.mqtt(), "'a/#'").set("persistence.backend", "disk")).await;
     let mut device = client(&node, "device", "nothing", 1).await;
@@ -65,7 +65,7 @@ async fn both_queues_survive_a_kick_and_a_kill() {
         device.publish(topic, &vec![b'x'; size], 1).await;
         if size == 1 {
             assert_eq!(office.receive().await.topic, "a/good");
-            has(&node, "waiting", 0).await;
+            wait_for_row(&node, "waiting", 0).await;
         }
     }
     for session in ["$bridge/cloud", "$bridge/cloud/rejected"] {
@@ -73,8 +73,8 @@ async fn both_queues_survive_a_kick_and_a_kill() {
     }
     node.kill9();
     node.restart().await;
-    has(&node, "rejected", 1).await;
+    wait_for_row(&node, "rejected", 1).await;
     let letters = node.ctl().run(&["bridges", "rejected", "cloud"]).await.ok().to_string();
     assert!(letters.contains("a/first") && letters.contains("accepts 1024"), "{letters}");
-    assert_eq!(row(&node).await["waiting"], 1, "no later message proves that the last one is bad");
+    assert_eq!(bridge_row(&node).await["waiting"], 1, "no later message proves that the last one is bad");
 }

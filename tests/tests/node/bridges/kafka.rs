@@ -14,8 +14,8 @@ use tests::wait::soon;
 use tokio::io::{AsyncBufReadExt, BufReader, Lines};
 use tokio::process::{Child, ChildStdout, Command};
 
-use super::refusals::says;
-use super::{has, row};
+use super::refusals::wait_for_error;
+use super::{bridge_row, wait_for_row};
 
 struct Kafka {
     _child: Child,
@@ -56,7 +56,7 @@ impl Kafka {
     }
 
     fn options(&self) -> NodeOptions {
-        NodeOptions::alone("b1")
+        NodeOptions::single("b1")
             .set("bridges.cloud.address", &format!("kafka://{}/log", self.address))
             .set("bridges.cloud.topic", "['sensors/#']")
             .set("persistence.backend", "disk")
@@ -64,13 +64,13 @@ impl Kafka {
 }
 
 #[tokio::test]
-async fn killed_node_loses_nothing_and_keeps_the_order_of_each_topic() {
+async fn kill_keeps_messages_and_topic_order() {
     const MESSAGES: usize = 2000;
     const TOPICS: usize = 10;
     let mut kafka = Kafka::start().await;
     let mut node = Node::start(kafka.options()).await;
-    has(&node, "state", "up").await;
-    assert_eq!(row(&node).await["kind"], "kafka");
+    wait_for_row(&node, "state", "up").await;
+    assert_eq!(bridge_row(&node).await["kind"], "kafka");
     let mut device = Raw::connect(node.mqtt(), &Connect::v5("device")).await;
     for number in 0..MESSAGES {
         if number == MESSAGES / 2 {
@@ -93,7 +93,7 @@ async fn killed_node_loses_nothing_and_keeps_the_order_of_each_topic() {
         }
     }
     assert!(places.values().collect::<std::collections::HashSet<_>>().len() > 1, "{places:?}");
-    has(&node, "waiting", 0).await;
+    wait_for_row(&node, "waiting", 0).await;
 }
 
 #[tokio::test]
@@ -101,5 +101,5 @@ async fn unreachable_server_is_named() {
     let kafka = Kafka::start().await;
     let nobody = tests::ports::free();
     let node = Node::start(kafka.options().set("bridges.cloud.address", &format!("kafka://{nobody}/log"))).await;
-    says(&node, "Connection refused").await;
+    wait_for_error(&node, "Connection refused").await;
 }

@@ -4,7 +4,7 @@ use store::contract::servers::{Kind, Server};
 use tests::node::{Node, NodeOptions};
 use tests::packet::Connect;
 use tests::raw::Raw;
-use tests::wait::{SOON, eventually};
+use tests::wait::{MAX_WAIT, eventually};
 use tests::webhook::Webhook;
 
 const BRIDGES: &str = include_str!("../../../../docs/bridges.md");
@@ -43,15 +43,15 @@ fn every_example_is_a_valid_configuration() {
 
 #[tokio::test]
 async fn examples_deliver_after_a_reload() {
-    let (hub, mut shop) = (Node::start(NodeOptions::alone("hub")).await, Webhook::start().await);
+    let (hub, mut shop) = (Node::start(NodeOptions::single("hub")).await, Webhook::start().await);
     let server = tokio::task::spawn_blocking(|| Server::start(Kind::Postgres)).await.unwrap();
     for table in [blocks(BRIDGES, "sql"), blocks(PRESENCE, "sql")].concat() {
         server.tell(table).expect("a table");
     }
     let file = tempfile::NamedTempFile::new().unwrap();
     let node = Node::start(NodeOptions {
-        file: Some(file.path().into()),
-        ..NodeOptions::alone("b1").set("mqtt.presence", "true")
+        config_file: Some(file.path().into()),
+        ..NodeOptions::single("b1").set("mqtt.presence", "true")
     })
     .await;
     let mut device = Raw::connect(node.mqtt(), &Connect::v5("device")).await;
@@ -67,7 +67,7 @@ async fn examples_deliver_after_a_reload() {
     std::fs::write(&file, examples.concat()).unwrap();
     for command in blocks(BRIDGES, "sh").concat().lines() {
         let words: Vec<_> = command.split('#').next().unwrap().split_whitespace().skip(1).collect();
-        eventually(SOON, command, async || {
+        eventually(MAX_WAIT, command, async || {
             let ran = node.ctl().run(&words).await;
             if ran.code == 0 { Ok(()) } else { Err(ran.stderr) }
         })
@@ -82,7 +82,7 @@ async fn examples_deliver_after_a_reload() {
         ("SELECT encode(payload, 'hex') FROM log", "32312e3500"),
         ("SELECT string_agg(event, ' ' ORDER BY \"order\") FROM presence", "disconnected connected"),
     ] {
-        eventually(SOON, query, async || {
+        eventually(MAX_WAIT, query, async || {
             server.tell(query).filter(|rows| rows == wanted).ok_or("other rows".to_owned())
         })
         .await;

@@ -4,13 +4,13 @@ use tests::nats::Nats;
 use tests::node::Node;
 use tests::packet::Connect;
 use tests::raw::Raw;
-use tests::wait::{SOON, eventually};
+use tests::wait::{MAX_WAIT, eventually};
 
-use super::{bridged, has, row};
+use super::{bridge_row, bridged, wait_for_row};
 
-async fn is_down_because(node: &Node, text: &str) {
-    eventually(SOON, text, async || {
-        let why = row(node).await["why"].to_string();
+async fn wait_for_reason(node: &Node, text: &str) {
+    eventually(MAX_WAIT, text, async || {
+        let why = bridge_row(node).await["why"].to_string();
         if why.contains(text) { Ok(()) } else { Err(why) }
     })
     .await;
@@ -32,7 +32,7 @@ async fn carries_both_ways_in_order() {
         let message = there.receive().await;
         assert_eq!((&*message.topic, message.text()), ("plant7/sensors/a", &*number.to_string()));
     }
-    has(&node, "waiting", 0).await;
+    wait_for_row(&node, "waiting", 0).await;
     for number in 0..200 {
         there.publish("plant7/orders/b", number.to_string().as_bytes(), 1).await;
     }
@@ -46,7 +46,7 @@ async fn carries_both_ways_in_order() {
 async fn refusal_of_5_0_names_the_key() {
     let hub = Nats::start().await;
     let node = Node::start(bridged(hub.mqtt, "'sensors/#'")).await;
-    is_down_because(&node, "set protocol =").await;
+    wait_for_reason(&node, "set protocol =").await;
 }
 
 /// nats-server would send each message back.
@@ -54,5 +54,5 @@ async fn refusal_of_5_0_names_the_key() {
 async fn both_ways_need_different_prefixes() {
     let hub = Nats::start().await;
     let node = Node::start(bridged(hub.mqtt, "'chat/# both'").set("bridges.cloud.protocol", "'3.1.1'")).await;
-    is_down_because(&node, "different prefixes").await;
+    wait_for_reason(&node, "different prefixes").await;
 }

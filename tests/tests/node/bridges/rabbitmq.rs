@@ -10,7 +10,7 @@ use tests::wait::eventually;
 use tokio::net::TcpStream;
 use tokio::process::Command;
 
-use super::{bridged, has};
+use super::{bridged, wait_for_row};
 
 #[tokio::test]
 #[ignore = "RabbitMQ starts slowly"]
@@ -50,7 +50,7 @@ async fn carries_both_ways_in_order() {
 
     let node =
         Node::start(bridged(mqtt, "'sensors/# out', 'orders/# in'").set("bridges.cloud.protocol", "'3.1.1'")).await;
-    has(&node, "state", "up").await;
+    wait_for_row(&node, "state", "up").await;
     let mut there = Raw::connect(mqtt, &Connect::v311("office")).await;
     there.subscribe("sensors/#", 1).await;
     let mut here = Raw::connect(node.mqtt(), &Connect::v5("device")).await;

@@ -1,16 +1,16 @@
 //! Responses of the remote broker that are invalid, or that an operator must react to.
 
+use tests::mock_broker::MockBroker;
 use tests::node::{Node, NodeOptions};
-use tests::other_broker::OtherBroker;
 use tests::packet::{Connect, frame};
 use tests::raw::Raw;
-use tests::wait::{SOON, eventually};
+use tests::wait::{MAX_WAIT, eventually};
 
-use super::{bridged, has, row};
+use super::{bridge_row, bridged, wait_for_row};
 
-pub(super) async fn says(node: &Node, text: &str) {
-    eventually(SOON, &format!("the bridge is down because of `{text}`"), async || {
-        let row = row(node).await;
+pub(super) async fn wait_for_error(node: &Node, text: &str) {
+    eventually(MAX_WAIT, &format!("the bridge is down because of `{text}`"), async || {
+        let row = bridge_row(node).await;
         if row["why"].as_str().is_some_and(|why| why.contains(text)) { Ok(()) } else { Err(row.to_string()) }
     })
     .await;
@@ -18,37 +18,37 @@ pub(super) async fn says(node: &Node, text: &str) {
 
 #[tokio::test]
 async fn wrong_answers_are_named() {
-    let cloud = OtherBroker::start().await;
+    let cloud = MockBroker::start().await;
     let node = Node::start(bridged(cloud.address(), "'a/#'")).await;
     for (answer, text) in [
         (&b"HTTP/1.1 400 Bad Request\r\n\r\n"[..], "does not answer in MQTT: check address and port"),
         (&[0x20, 2, 0, 1], "set protocol = \"3.1.1\""),
         (&[0x20, 3, 0, 0x86, 0], "bad user name or password"),
     ] {
-        let mut visit = cloud.greet().await;
+        let mut visit = cloud.read_connect().await;
         visit.send(answer).await;
-        says(&node, text).await;
+        wait_for_error(&node, text).await;
     }
 }
 
 /// Such a broker sends a client its own messages.
 #[tokio::test]
-async fn broker_without_bridges_gets_no_topic_both_ways() {
+async fn two_way_topic_needs_bridge_support() {
     for (topics, is_refused) in [("'a/# out', 'b/# in'", false), ("'a/+ out', 'a/x in'", true)] {
-        let cloud = OtherBroker::start().await;
+        let cloud = MockBroker::start().await;
         let node = Node::start(bridged(cloud.address(), topics).set("bridges.cloud.protocol", "'3.1.1'")).await;
-        let mut visit = cloud.greet().await;
+        let mut visit = cloud.read_connect().await;
         assert_eq!(visit.level, 0x84, "as mosquitto does it");
         visit.send(&[0x20, 2, 0, 1]).await;
         if is_refused {
-            says(&node, "would send each message to `a/+` back").await;
+            wait_for_error(&node, "would send each message to `a/+` back").await;
             continue;
         }
-        let mut visit = cloud.greet().await;
+        let mut visit = cloud.read_connect().await;
         assert_eq!(visit.level, 4);
         visit.send(&[0x20, 2, 0, 0]).await;
-        says(&node, "has not subscribed to `b/#` yet").await;
-        tokio::join!(has(&node, "state", "up"), async {
+        wait_for_error(&node, "has not subscribed to `b/#` yet").await;
+        tokio::join!(wait_for_row(&node, "state", "up"), async {
             let (_, subscribe) = visit.packet().await.unwrap();
             visit.send(&[0x90, 3, subscribe[0], subscribe[1], 1]).await;
         });
@@ -56,8 +56,8 @@ async fn broker_without_bridges_gets_no_topic_both_ways() {
 }
 
 #[tokio::test]
-async fn message_is_rejected_when_it_is_refused_again_after_a_later_one() {
-    let cloud = OtherBroker::start().await;
+async fn twice_refused_message_is_rejected() {
+    let cloud = MockBroker::start().await;
     let node = Node::start(bridged(cloud.address(), "'a/#'")).await;
     let mut device = Raw::connect(node.mqtt(), &Connect::v5("device")).await;
     let mut visit = cloud.accept(&[]).await;
@@ -72,8 +72,8 @@ async fn message_is_rejected_when_it_is_refused_again_after_a_later_one() {
     let again = visit.message().await.unwrap();
     assert_eq!(again.text(), "1");
     visit.send(&frame(0x40, &[&again.id.to_be_bytes()[..], &[0x87]].concat())).await;
-    has(&node, "waiting", 0).await;
-    eventually(SOON, "an alarm names the topic", async || {
+    wait_for_row(&node, "waiting", 0).await;
+    eventually(MAX_WAIT, "an alarm names the topic", async || {
         let alarms = node.ctl().run(&["alarms"]).await.ok().to_string();
         if alarms.contains("a/forbidden") { Ok(()) } else { Err(alarms) }
     })
@@ -82,31 +82,31 @@ async fn message_is_rejected_when_it_is_refused_again_after_a_later_one() {
 
 #[tokio::test]
 async fn message_that_breaks_the_connection_can_be_skipped() {
-    let cloud = OtherBroker::start().await;
+    let cloud = MockBroker::start().await;
     let node = Node::start(bridged(cloud.address(), "'a/#'")).await;
     let mut device = Raw::connect(node.mqtt(), &Connect::v5("device")).await;
     device.publish("a/bad", b"1", 1).await;
     device.publish("a/good", b"2", 1).await;
     let mut visit = cloud.accept(&[]).await;
     assert_eq!(visit.message().await.unwrap().text(), "1");
-    assert_eq!(row(&node).await["waiting"], 2, "the list is about now");
+    assert_eq!(bridge_row(&node).await["waiting"], 2, "the list is about now");
     let skip = async || node.ctl().run(&["bridges", "skip", "cloud"]).await;
     assert!(skip().await.stderr.contains("it is up"));
     drop(visit);
-    says(&node, "after a message to `a/bad`").await;
+    wait_for_error(&node, "after a message to `a/bad`").await;
     skip().await.ok();
     let mut visit = cloud.accept(&[]).await;
     let good = visit.message().await.unwrap();
     assert_eq!(good.text(), "2");
     visit.acknowledge(&good).await;
-    has(&node, "waiting", 0).await;
+    wait_for_row(&node, "waiting", 0).await;
     assert_eq!(node.ctl().run(&["bridges", "skip", "other"]).await.code, 4);
 }
 
 /// Quota exceeded is temporary, and says nothing about the message.
 #[tokio::test]
-async fn message_that_is_refused_for_now_comes_again() {
-    let cloud = OtherBroker::start().await;
+async fn temporary_refusal_is_retried() {
+    let cloud = MockBroker::start().await;
     let node = Node::start(bridged(cloud.address(), "'a/#'")).await;
     let mut device = Raw::connect(node.mqtt(), &Connect::v5("device")).await;
     let mut visit = cloud.accept(&[]).await;
@@ -116,11 +116,11 @@ async fn message_that_is_refused_for_now_comes_again() {
     let again = visit.message().await.unwrap();
     assert_eq!(again.text(), "1");
     visit.acknowledge(&again).await;
-    has(&node, "sent", 1).await;
+    wait_for_row(&node, "sent", 1).await;
 }
 
 #[test]
-fn check_names_files_that_a_bridge_cannot_use() {
+fn check_config_names_unusable_files() {
     let mut command = std::process::Command::new(tests::binaries::brokerd());
     command.arg("--check-config");
     for set in [
@@ -143,9 +143,9 @@ fn check_names_files_that_a_bridge_cannot_use() {
 
 /// A missing configuration section must not delete a queue, and an alarm must report the queue.
 #[tokio::test]
-async fn queue_without_a_section_stays_and_is_reported() {
+async fn unconfigured_queue_stays_and_is_reported() {
     let options = |name: &str| {
-        let options = NodeOptions::alone("b1").set("persistence.backend", "disk");
+        let options = NodeOptions::single("b1").set("persistence.backend", "disk");
         let options = options.set(&format!("bridges.{name}.address"), "mqtt://127.0.0.1:1");
         options.set(&format!("bridges.{name}.topic"), "['a/#']")
     };
@@ -156,7 +156,7 @@ async fn queue_without_a_section_stays_and_is_reported() {
     device.publish("a/b", b"1", 1).await;
     node.terminate().await;
     let node = Node::start(options("other").set("node.data_dir", &data)).await;
-    let command = eventually(SOON, "an alarm names the queue", async || {
+    let command = eventually(MAX_WAIT, "an alarm names the queue", async || {
         let alarms = node.ctl().run(&["alarms"]).await.ok();
         let alarm = alarms.as_array().unwrap().iter().find(|alarm| alarm["name"] == "bridge_unknown").cloned();
         alarm.map(|alarm| alarm["next"].as_str().unwrap().to_owned()).ok_or_else(|| alarms.to_string())
@@ -165,7 +165,7 @@ async fn queue_without_a_section_stays_and_is_reported() {
     assert_eq!(command, "brokerctl sessions show '$bridge/cloud'", "the next command deletes nothing");
     node.ctl().run(&["sessions", "show", "$bridge/cloud"]).await.ok();
     node.ctl().run(&["sessions", "delete", "$bridge/cloud"]).await.ok();
-    eventually(SOON, "the alarm ends", async || {
+    eventually(MAX_WAIT, "the alarm ends", async || {
         let alarms = node.ctl().run(&["alarms"]).await.ok().to_string();
         if alarms.contains("bridge_unknown") { Err(alarms) } else { Ok(()) }
     })
@@ -174,26 +174,26 @@ async fn queue_without_a_section_stays_and_is_reported() {
 
 #[tokio::test]
 async fn client_cannot_take_the_session_of_a_bridge() {
-    let cloud = OtherBroker::start().await;
+    let cloud = MockBroker::start().await;
     let node = Node::start(bridged(cloud.address(), "'a/#'")).await;
     let (_, answer) = Raw::try_connect(node.mqtt(), &Connect::v5("$bridge/cloud")).await;
     assert_eq!(answer.code, 0x87);
 }
 
 #[tokio::test]
-async fn test_command_lets_the_bridge_itself_connect() {
-    let cloud = OtherBroker::start().await;
+async fn test_command_uses_the_bridge_connection() {
+    let cloud = MockBroker::start().await;
     let node = Node::start(bridged(cloud.address(), "'a/#'")).await;
-    let _unanswered = cloud.greet().await;
+    let _unanswered = cloud.read_connect().await;
     let ctl = node.ctl();
     let (tested, ()) = tokio::join!(ctl.run(&["bridges", "test", "cloud"]), async {
-        cloud.greet().await.send(&[0x20, 3, 0, 0x86, 0]).await;
+        cloud.read_connect().await.send(&[0x20, 3, 0, 0x86, 0]).await;
     });
     assert_eq!(tested.code, 1);
     assert!(tested.stderr.contains("bad user name or password"), "{}", tested.stderr);
     let _visit = cloud.accept(&[]).await;
-    has(&node, "state", "up").await;
+    wait_for_row(&node, "state", "up").await;
     // A second connection with the same client id would end the first one.
     ctl.run(&["bridges", "test", "cloud"]).await.ok();
-    assert_eq!(row(&node).await["state"], "up");
+    assert_eq!(bridge_row(&node).await["state"], "up");
 }

@@ -10,7 +10,7 @@ use tests::packet::Connect;
 use tests::raw::Raw;
 
 fn options(address: &str) -> NodeOptions {
-    with_bridge(NodeOptions::alone("b1"), address)
+    with_bridge(NodeOptions::single("b1"), address)
 }
 
 fn with_bridge(options: NodeOptions, address: &str) -> NodeOptions {

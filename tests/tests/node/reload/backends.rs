@@ -3,16 +3,16 @@
 use std::sync::{Arc, Mutex};
 
 use serde_json::json;
-use tests::service::{Request, Service};
+use tests::http_service::{Request, Service};
 use tests::tokens::Tokens;
-use tests::users::Files;
+use tests::users::AuthFiles;
 use tests::wait::soon;
 
 use super::*;
 
-const ODD: &str = "a\"b'&=/ ü${clientid}\\";
+const SPECIAL_CHARACTERS: &str = "a\"b'&=/ ü${clientid}\\";
 
-async fn code(it: &Configured, connect: &Connect) -> u8 {
+async fn connack_code(it: &ConfiguredNode, connect: &Connect) -> u8 {
     Raw::try_connect(it.node.mqtt(), connect).await.1.code
 }
 
@@ -24,10 +24,10 @@ fn login(service: &Service, keys: &str) -> String {
 async fn example_of_the_manual_decides_logins_and_topics() {
     let token = Arc::new(Mutex::new("authorization: Bearer first"));
     let wanted = token.clone();
-    let service = Service::handling(move |request: Request| {
+    let service = Service::with_handler(move |request: Request| {
         let line = request.head.lines().next().unwrap();
         let is_allowed = match line {
-            _ if !request.head.lines().any(|it| it == *wanted.lock().unwrap()) => return request.answer(500, ""),
+            _ if !request.head.lines().any(|it| it == *wanted.lock().unwrap()) => return request.respond(500, ""),
             "POST /login HTTP/1.1" => request.body == r#"{"device": "pump-7", "key": "secret"}"#,
             _ => line == "GET /may/publish?topic=pumps%2F7 HTTP/1.1" && request.head.contains("x-device: pump-7"),
         };
@@ -38,9 +38,9 @@ async fn example_of_the_manual_decides_logins_and_topics() {
     let text = example("An HTTP service", "toml").replace("https://devices.example.org", &service.url());
     let text = text.replace("/etc/brokerd/devices-headers", &headers.path().display().to_string());
     let text = text.replace("\nurl =", "\ntimeout = '1m'\nurl =");
-    let it = Configured::start("").await;
+    let it = ConfiguredNode::start("").await;
     it.reload(&text).await;
-    assert_eq!(code(&it, &Connect::v5("p").login("pump-7", "wrong")).await, 0x86);
+    assert_eq!(connack_code(&it, &Connect::v5("p").login("pump-7", "wrong")).await, 0x86);
     let mut pump = Raw::connect(it.node.mqtt(), &Connect::v5("p").login("pump-7", "secret")).await;
     assert_eq!([pump.try_publish("pumps/7", b"").await, pump.try_publish("pumps/8", b"").await], [0, NOT_AUTHORIZED]);
     assert_eq!(pump.subscribe("pumps/7", 0).await, NOT_AUTHORIZED);
@@ -48,17 +48,21 @@ async fn example_of_the_manual_decides_logins_and_topics() {
     assert_eq!((&explained["allowed"], &explained["source"]), (&json!(true), &json!("authz.http")));
 
     *token.lock().unwrap() = "authorization: Bearer second";
-    assert_eq!(code(&it, &Connect::v5("q").login("pump-7", "secret")).await, 0x88);
+    assert_eq!(connack_code(&it, &Connect::v5("q").login("pump-7", "secret")).await, 0x88);
     it.wait_for_alarm("auth.http.url", true).await;
     std::fs::write(&headers, "Authorization: Bearer second\n").unwrap();
     it.reload(&text).await;
-    assert_eq!(code(&it, &Connect::v5("q").login("pump-7", "secret")).await, 0, "a reload reads the file again");
+    assert_eq!(
+        connack_code(&it, &Connect::v5("q").login("pump-7", "secret")).await,
+        0,
+        "a reload reads the file again"
+    );
     assert!(!it.node.log().contains("Bearer"), "{}", it.node.log());
 }
 
 #[tokio::test]
-async fn values_stay_text_and_passwords_stay_out_of_the_log() {
-    let (service, mut requests) = Service::holding().await;
+async fn values_are_escaped_and_passwords_hidden() {
+    let (service, mut requests) = Service::manual().await;
     let key = secret_file("k&y\n");
     let text = format!(
         "[auth.http]\nurl = '{}/u/${{username}}?key=${{secret}}&pw=${{password}}'\ntimeout = '1m'\nsecret_file = '{}'\n\
@@ -66,31 +70,31 @@ async fn values_stay_text_and_passwords_stay_out_of_the_log() {
         service.url(),
         key.path().display()
     );
-    let it = Configured::start(&text).await;
+    let it = ConfiguredNode::start(&text).await;
     let answer = async {
         let request = soon("a request", requests.recv()).await.unwrap();
         let path = "/u/a%22b%27%26%3D%2F%20%C3%BC%24%7Bclientid%7D%5C?key=k%26y&pw=%7B%22hunter%22%3A%0A2%7D";
         assert!(request.head.starts_with(&format!("POST {path} ")), "{}", request.head);
-        assert!(request.head.lines().any(|line| line == format!("x-id: {ODD}")), "{}", request.head);
+        assert!(request.head.lines().any(|line| line == format!("x-id: {SPECIAL_CHARACTERS}")), "{}", request.head);
         assert_eq!(serde_json::from_str::<Value>(&request.body).unwrap(), json!({ "pw": "{\"hunter\":\n2}" }));
-        request.answer(200, "hunter");
+        request.respond(200, "hunter");
     };
-    let connect = Connect::v5(ODD).login(ODD, "{\"hunter\":\n2}");
-    assert_eq!(tokio::join!(code(&it, &connect), answer).0, 0x88);
-    assert_eq!(code(&it, &Connect::v5("c").login("..", "hunter")).await, 0x86, "it would be another path");
+    let connect = Connect::v5(SPECIAL_CHARACTERS).login(SPECIAL_CHARACTERS, "{\"hunter\":\n2}");
+    assert_eq!(tokio::join!(connack_code(&it, &connect), answer).0, 0x88);
+    assert_eq!(connack_code(&it, &Connect::v5("c").login("..", "hunter")).await, 0x86, "it would be another path");
     it.wait_for_alarm("is not JSON", true).await;
     let shown = it.node.log() + &it.node.ctl().run(&["alarms"]).await.stdout;
     assert!(!shown.contains("hunter") && !shown.contains("k%26y"), "{shown}");
 }
 
 #[tokio::test]
-async fn name_that_the_service_has_not_seen_selects_no_rules() {
+async fn unverified_user_name_selects_no_rules() {
     let service = Service::start(|body| (if body == "id=pump&pw=right" { 204 } else { 400 }, String::new())).await;
-    let files = Files::new(&[], "allow user admin all #\nallow all all own/%c\n");
+    let files = AuthFiles::new(&[], "allow user admin all #\nallow all all own/%c\n");
     let keys = "headers = ['Content-Type: application/x-www-form-urlencoded']\nbody = 'id=${clientid}&pw=${password}'";
     let rules = format!("auth.acl_file = '{}'\n", files.rules().display());
-    let it = Configured::start(&(rules + &login(&service, &format!("{keys}\nignore_4xx = true")))).await;
-    assert_eq!(code(&it, &Connect::v5("pump").login("admin", "wrong")).await, 0x86);
+    let it = ConfiguredNode::start(&(rules + &login(&service, &format!("{keys}\nignore_4xx = true")))).await;
+    assert_eq!(connack_code(&it, &Connect::v5("pump").login("admin", "wrong")).await, 0x86);
     let mut pump = Raw::connect(it.node.mqtt(), &Connect::v5("pump").login("admin", "right")).await;
     it.node.ctl().run(&["conf", "reload"]).await.ok();
     assert_eq!([pump.subscribe("own/pump", 0).await, pump.subscribe("#", 0).await], [0, NOT_AUTHORIZED]);
@@ -105,7 +109,7 @@ async fn login_grants_permissions_only_if_it_is_trusted() {
     .await;
     let text =
         |is_trusted| format!("authz.no_match = 'deny'\nauthz.trust_login = {is_trusted}\n{}", login(&service, ""));
-    let it = Configured::start(&text(false)).await;
+    let it = ConfiguredNode::start(&text(false)).await;
     let mut root = Raw::connect(it.node.mqtt(), &Connect::v5("r").login("root", "x")).await;
     let mut pump = Raw::connect(it.node.mqtt(), &Connect::v5("p").login("pump", "x")).await;
     assert_eq!([root.subscribe("#", 0).await, pump.subscribe("own", 0).await], [NOT_AUTHORIZED; 2]);
@@ -115,10 +119,10 @@ async fn login_grants_permissions_only_if_it_is_trusted() {
 }
 
 #[tokio::test]
-async fn offline_session_keeps_what_its_login_has_granted() {
+async fn offline_session_keeps_login_permissions() {
     let service = Service::start(|_| (200, r#"{"result":"allow","is_superuser":true}"#.into())).await;
     let keys = "persistence.backend = 'disk'\nauthz.no_match = 'deny'\nauthz.trust_login = true\n";
-    let mut it = Configured::start(&(keys.to_owned() + &login(&service, ""))).await;
+    let mut it = ConfiguredNode::start(&(keys.to_owned() + &login(&service, ""))).await;
     let connect = Connect::v5("reader").login("reader", "x").persistent();
     let mut reader = Raw::connect(it.node.mqtt(), &connect).await;
     reader.subscribe("a", 1).await;
@@ -130,14 +134,14 @@ async fn offline_session_keeps_what_its_login_has_granted() {
 }
 
 #[tokio::test]
-async fn token_without_rules_is_reported_and_the_package_denies_it() {
-    let (files, tokens) = (Files::new(&["ann"], ""), Tokens::default());
+async fn unrestricted_token_is_reported_or_denied() {
+    let (files, tokens) = (AuthFiles::new(&["ann"], ""), Tokens::default());
     let sources = format!("auth.identities = true\nauth.password_file = '{}'\n", files.passwords().display());
-    let sources = sources + &tokens.section();
-    let it = Configured::start(&sources).await;
+    let sources = sources + &tokens.config_section();
+    let it = ConfiguredNode::start(&sources).await;
     let is_reported =
         async || it.node.ctl().run(&["doctor", "--timeout", "30s"]).await.stdout.contains("unrestricted_clients");
-    let mut tom = Raw::connect(it.node.mqtt(), &Connect::v5("t").login("tom", &tokens.of("tom", None))).await;
+    let mut tom = Raw::connect(it.node.mqtt(), &Connect::v5("t").login("tom", &tokens.issue("tom", None))).await;
     let mut ann = Raw::connect(it.node.mqtt(), &Connect::v5("a").login("ann", "ann")).await;
     assert_eq!((tom.subscribe("#", 0).await, is_reported().await), (0, true));
 
@@ -153,7 +157,7 @@ async fn token_without_rules_is_reported_and_the_package_denies_it() {
 
 #[tokio::test]
 async fn mistakes_are_refused_with_their_key() {
-    let it = Configured::start("").await;
+    let it = ConfiguredNode::start("").await;
     let url = "url = 'http://127.0.0.1:1'";
     for (text, wanted) in [
         (format!("[auth.http]\n{url}\nbody = '{{\"a\": \"${{usernam}}\"}}'"), "did you mean `username`"),
@@ -173,9 +177,9 @@ async fn mistakes_are_refused_with_their_key() {
 }
 
 #[tokio::test]
-async fn abandoned_login_takes_nothing_over_but_delivers_its_message() {
-    let (service, mut requests) = Service::holding().await;
-    let it = Configured::start(&login(&service, "")).await;
+async fn abandoned_login_publishes_without_takeover() {
+    let (service, mut requests) = Service::manual().await;
+    let it = ConfiguredNode::start(&login(&service, "")).await;
     let mut late = Vec::new();
     for (id, message) in [("device", Vec::new()), ("sleepy", PublishOut::new("a", b"", 0, 0).encode(Version::V5))] {
         let mut client = Raw::open(it.node.mqtt(), Version::V5).await;
@@ -195,13 +199,13 @@ async fn abandoned_login_takes_nothing_over_but_delivers_its_message() {
 }
 
 #[tokio::test]
-async fn outage_accepts_only_the_last_password_and_survives_a_longer_timeout() {
+async fn outage_accepts_only_the_last_password() {
     let is_down = Arc::new(Mutex::new(false));
     let down = is_down.clone();
     let service = Service::start(move |_| (if *down.lock().unwrap() { 503 } else { 204 }, String::new())).await;
     let text = login(&service, "on_down = 'cached'");
-    let it = Configured::start(&text.replace("1m", "50s")).await;
-    let with = async |password| code(&it, &Connect::v5("c").login("pump", password)).await;
+    let it = ConfiguredNode::start(&text.replace("1m", "50s")).await;
+    let with = async |password| connack_code(&it, &Connect::v5("c").login("pump", password)).await;
     assert_eq!([with("old").await, with("new").await], [0, 0]);
     *is_down.lock().unwrap() = true;
     it.reload(&text).await;

@@ -6,13 +6,13 @@ use tests::node::{Node, NodeOptions};
 use tests::packet::Connect;
 use tests::raw::Raw;
 
-use super::Configured;
+use super::ConfiguredNode;
 
 #[tokio::test]
 async fn many_reloads_of_bridges_lose_no_message() {
     const EACH: usize = 5;
     let reloads = tests::load::size(20, 200);
-    let hub = Node::start(NodeOptions::alone("hub")).await;
+    let hub = Node::start(NodeOptions::single("hub")).await;
     let mut office = Raw::connect(hub.mqtt(), &Connect::v5("office")).await;
     office.subscribe("a/#", 1).await;
     let text = |round: usize| {
@@ -22,7 +22,7 @@ async fn many_reloads_of_bridges_lose_no_message() {
         let other = if round.is_multiple_of(3) { section("other", "'c/#'".into()) } else { String::new() };
         section("cloud", format!("'a/#', 'b/{round} both'")) + &other
     };
-    let site = Configured::start(&text(0)).await;
+    let site = ConfiguredNode::start(&text(0)).await;
     let mut device = Raw::connect(site.node.mqtt(), &Connect::v5("device")).await;
     let publishing = async {
         for round in 0..reloads {

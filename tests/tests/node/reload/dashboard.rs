@@ -6,7 +6,7 @@ use super::*;
 
 #[tokio::test]
 async fn reload_turns_the_dashboard_on() {
-    let (it, address) = (Configured::start("").await, tests::ports::free());
+    let (it, address) = (ConfiguredNode::start("").await, tests::ports::free());
     let mut client = it.client("stays").await;
     let taken = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
     let refused =

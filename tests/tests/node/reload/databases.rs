@@ -4,17 +4,17 @@ use store::contract::servers::{Kind, Server};
 
 use super::*;
 
-async fn code(it: &Configured, name: &str, password: &str) -> u8 {
+async fn connack_code(it: &ConfiguredNode, name: &str, password: &str) -> u8 {
     Raw::try_connect(it.node.mqtt(), &Connect::v5("other").login(name, password)).await.1.code
 }
 
 /// Adds the example with a reload. `forbid` deletes the rules of the client.
-async fn try_example(text: &str, forbid: impl Fn()) -> Configured {
-    let it = Configured::start("").await;
+async fn try_example(text: &str, forbid: impl Fn()) -> ConfiguredNode {
+    let it = ConfiguredNode::start("").await;
     it.reload(&text.replace("\nquery =", "\ntimeout = '1m'\nquery =")).await;
     for (name, password) in [("pump-7", "wrong"), ("nobody", "secret"), ("PUMP-7", "secret"), ("' OR '1'='1", "secret")]
     {
-        assert_eq!(code(&it, name, password).await, 0x86, "{name}: {}", it.node.log());
+        assert_eq!(connack_code(&it, name, password).await, 0x86, "{name}: {}", it.node.log());
     }
     let mut pump = Raw::connect(it.node.mqtt(), &Connect::v5("p").login("pump-7", "secret")).await;
     for (topic, wanted) in [("pumps/pump-7/a", 0), ("pumps/pump-7/b", 0), ("pumps/pump-8/a", NOT_AUTHORIZED)] {
@@ -51,25 +51,25 @@ async fn try_sql(kind: Kind, heading: &str, (database, prefix): (&str, &str)) {
             "[{section}.{key}]\naddress = '{address}'\ndatabase = '{database}'\npassword_file = '{file}'\nquery = \"{query}\"\n{keys}"
         )
     };
-    values_have_their_types(&it, with_query).await;
+    check_parameter_types(&it, with_query).await;
     if kind == Kind::Postgres {
         late_query_is_cancelled(&it, &server, with_query).await;
     }
     it.reload(&text.replace("\nquery =", "\ntimeout = '1m'\nquery =")).await;
     server.kill();
-    assert_eq!(code(&it, "pump-7", "secret").await, 0x88);
+    assert_eq!(connack_code(&it, "pump-7", "secret").await, 0x88);
     it.wait_for_alarm(".query", true).await;
     server.go_on();
-    assert_eq!(code(&it, "pump-7", "secret").await, 0, "{}", it.node.log());
+    assert_eq!(connack_code(&it, "pump-7", "secret").await, 0, "{}", it.node.log());
 }
 
-async fn values_have_their_types(it: &Configured, with_query: impl Fn(&str, &str, &str) -> String) {
+async fn check_parameter_types(it: &ConfiguredNode, with_query: impl Fn(&str, &str, &str) -> String) {
     let login =
         "SELECT 'x' AS password FROM mqtt_user WHERE 7 = ${username} AND CONCAT('id-', ${clientid}) = 'id-other'";
     let rules = "SELECT 'ALLOW' AS permission, 'all' AS action, '#' AS topic FROM mqtt_user WHERE ${retain} = false";
     let login = with_query("auth", login, "timeout = '1m'\npassword_hash = 'plain'\n");
     it.reload(&(login + &with_query("authz", rules, "timeout = '1m'"))).await;
-    assert_eq!(code(it, "seven", "x").await, 0x86, "a name that is no number is unknown: {}", it.node.log());
+    assert_eq!(connack_code(it, "seven", "x").await, 0x86, "a name that is no number is unknown: {}", it.node.log());
     let mut client = Raw::connect(it.node.mqtt(), &Connect::v5("other").login("7", "x")).await;
     assert_eq!(
         [publish(&mut client, "a", 1, false).await, publish(&mut client, "a", 1, true).await],
@@ -77,10 +77,14 @@ async fn values_have_their_types(it: &Configured, with_query: impl Fn(&str, &str
     );
 }
 
-async fn late_query_is_cancelled(it: &Configured, server: &Server, with_query: impl Fn(&str, &str, &str) -> String) {
+async fn late_query_is_cancelled(
+    it: &ConfiguredNode,
+    server: &Server,
+    with_query: impl Fn(&str, &str, &str) -> String,
+) {
     it.reload(&with_query("auth", "SELECT ${username} AS password, pg_sleep(600)", "timeout = '1s'")).await;
-    assert_eq!(code(it, "a", "x").await, 0x88);
-    eventually(SOON, "the server ends the query", async || {
+    assert_eq!(connack_code(it, "a", "x").await, 0x88);
+    eventually(MAX_WAIT, "the server ends the query", async || {
         let sleeping = server.tell("SELECT count(*) FROM pg_stat_activity WHERE wait_event = 'PgSleep'").unwrap();
         if sleeping == "0" { Ok(()) } else { Err(sleeping) }
     })
@@ -107,5 +111,5 @@ async fn redis() {
     let it = try_example(&text, || assert_eq!(server.tell("DEL mqtt_acl:pump-7"), ":1\r\n")).await;
     server.kill();
     server.start_again();
-    assert_eq!(code(&it, "pump-7", "secret").await, 0, "an idle connection that has ended is replaced");
+    assert_eq!(connack_code(&it, "pump-7", "secret").await, 0, "an idle connection that has ended is replaced");
 }

@@ -19,8 +19,8 @@ async fn fill(device: &mut Raw) -> usize {
 }
 
 #[tokio::test]
-async fn own_queue_follows_its_table() {
-    let it = Configured::start("").await;
+async fn client_queue_limit_is_reloaded() {
+    let it = ConfiguredNode::start("").await;
     let connect = Connect::v5("archive").persistent();
     let mut archive = Raw::connect(it.node.mqtt(), &connect).await;
     archive.subscribe("a", 1).await;
@@ -44,14 +44,14 @@ async fn own_queue_follows_its_table() {
 }
 
 #[tokio::test]
-async fn queue_of_a_bridge_follows_its_section() {
+async fn bridge_queue_limit_is_reloaded() {
     let address = ports::free(); // nobody listens, so that messages wait
     let bridge = |bytes: &str| {
         format!(
             "[bridges.hook]\naddress = 'http://{address}/in'\ntopic = ['a']\nwhen_full = 'refuse'\nqueue_bytes = '{bytes}'"
         )
     };
-    let it = Configured::start(&bridge("64KiB")).await;
+    let it = ConfiguredNode::start(&bridge("64KiB")).await;
     let mut device = it.client("device").await;
     fill(&mut device).await;
     it.reload(&bridge("128KiB")).await;
@@ -64,7 +64,7 @@ async fn queue_of_a_bridge_follows_its_section() {
 
 #[tokio::test]
 async fn limits_and_rewrite_rules_apply_to_connected_clients() {
-    let it = Configured::start("").await;
+    let it = ConfiguredNode::start("").await;
     let (mut reader, mut device) = (it.client("reader").await, it.client("device").await);
     reader.subscribe("new", 1).await;
     let rewrite = "[[rewrite]]\naction = 'publish'\nsource = 'old'\ndestination = 'new'";
@@ -80,7 +80,7 @@ async fn limits_and_rewrite_rules_apply_to_connected_clients() {
 
 #[tokio::test]
 async fn larger_packets_also_pass_between_nodes() {
-    let [first, second] = Configured::pair("mqtt.max_packet_size = '1KiB'").await;
+    let [first, second] = ConfiguredNode::pair("mqtt.max_packet_size = '1KiB'").await;
     let (mut device, mut reader) = (first.client("device").await, second.client("reader").await);
     reader.subscribe("a", 1).await;
     second.write("");

@@ -12,7 +12,7 @@ const EXTRA: &str = "[listeners.tcp.extra]\nbind = '127.0.0.1:0'\n";
 
 #[tokio::test]
 async fn only_clients_of_a_removed_listener_are_disconnected() {
-    let it = Configured::start("").await;
+    let it = ConfiguredNode::start("").await;
     let mut other = it.client("other").await;
     it.reload(EXTRA).await;
     let address = it.address("extra").await;
@@ -24,13 +24,13 @@ async fn only_clients_of_a_removed_listener_are_disconnected() {
 }
 
 #[tokio::test]
-async fn changed_listener_keeps_its_port_and_limits_its_connected_clients() {
-    let it = Configured::start(EXTRA).await;
+async fn changed_listener_keeps_port_and_applies_limits() {
+    let it = ConfiguredNode::start(EXTRA).await;
     let address = it.address("extra").await;
     let mut client = Raw::connect(address, &Connect::v5("a")).await;
     it.reload(&format!("{EXTRA}max_connections = 1\nmessages_rate = 20\nbacklog = 9")).await;
     let mut second = Raw::open(address, Version::V5).await;
-    assert_eq!(second.next_or_end().await, None, "the first client still counts");
+    assert_eq!(second.next_packet().await, None, "the first client still counts");
     client.publish_numbers("a", 0..25).await;
     client.expect_silence().await;
     assert!(metric(&it.node, "client.over_rate").await > 0);
@@ -38,7 +38,7 @@ async fn changed_listener_keeps_its_port_and_limits_its_connected_clients() {
 
 #[tokio::test]
 async fn clients_stay_when_the_address_changes() {
-    let it = Configured::start(EXTRA).await;
+    let it = ConfiguredNode::start(EXTRA).await;
     let (old, new) = (it.address("extra").await, ports::free());
     let mut client = Raw::connect(old, &Connect::v5("a")).await;
     // `localhost` needs the port that the old socket still has.
@@ -51,9 +51,9 @@ async fn clients_stay_when_the_address_changes() {
 }
 
 #[tokio::test]
-async fn old_socket_returns_if_its_port_cannot_be_bound_again() {
+async fn failed_rebind_restores_the_old_socket() {
     let address = ports::free();
-    let it = Configured::start(&format!("listeners.tcp.old.bind = '{address}'")).await;
+    let it = ConfiguredNode::start(&format!("listeners.tcp.old.bind = '{address}'")).await;
     let mut client = Raw::connect(address, &Connect::v5("a")).await;
     // Both are the same address for the kernel, which shows only after the old socket is closed.
     let twice =
@@ -66,10 +66,10 @@ async fn old_socket_returns_if_its_port_cannot_be_bound_again() {
 }
 
 #[tokio::test]
-async fn unix_socket_changes_its_mode_and_goes_with_its_listener() {
+async fn unix_socket_is_updated_and_removed() {
     let directory = tempfile::tempdir().unwrap();
     let path = directory.path().join("mqtt.sock");
-    let it = Configured::start("").await;
+    let it = ConfiguredNode::start("").await;
     for mode in [0o600, 0o660] {
         it.reload(&format!("[listeners.unix.local]\nsocket = '{}'\nmode = '0{mode:o}'", path.display())).await;
         assert_eq!(path.metadata().unwrap().permissions().mode() & 0o777, mode);
@@ -80,7 +80,7 @@ async fn unix_socket_changes_its_mode_and_goes_with_its_listener() {
 
 #[tokio::test]
 async fn stopped_listener_stays_stopped() {
-    let it = Configured::start(EXTRA).await;
+    let it = ConfiguredNode::start(EXTRA).await;
     it.node.ctl().run(&["listeners", "stop", "tcp:extra"]).await.ok();
     let address = ports::free();
     it.reload(&format!("listeners.tcp.extra.bind = '{address}'")).await;
@@ -90,8 +90,8 @@ async fn stopped_listener_stays_stopped() {
 }
 
 #[tokio::test]
-async fn drained_node_opens_a_new_listener_only_after_the_drain() {
-    let [first, _second] = Configured::pair(EXTRA).await;
+async fn new_listener_opens_after_undrain() {
+    let [first, _second] = ConfiguredNode::pair(EXTRA).await;
     let drained = first.node.ctl().table(&["node", "drain"]).await;
     assert_eq!(drained.code, 0, "{drained:?}");
     let address = ports::free();
@@ -112,7 +112,7 @@ async fn tls_listener_is_added_and_gets_other_certificate_files() {
         std::fs::write(&key, made.signing_key.serialize_pem()).unwrap();
         (format!("[listeners.tls.a]\nbind = '{address}'\ncertificate = '{certificate}'\nkey = '{key}'"), certificate)
     };
-    let it = Configured::start("").await;
+    let it = ConfiguredNode::start("").await;
     let (text, ca) = issue("old");
     it.reload(&text).await;
     let mut stays = Subscriber::start(address, &["--cafile", &ca, "-t", "a", "-i", "stays"]).await;

@@ -3,9 +3,9 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use tests::seed::Seeded;
+use tests::seed::Rng;
 use tests::tokens::Tokens;
-use tests::users::Files;
+use tests::users::AuthFiles;
 
 use super::*;
 
@@ -13,12 +13,12 @@ use super::*;
 const BATCH: u32 = 50;
 
 struct Logins {
-    files: [Files; 2],
+    files: [AuthFiles; 2],
     tokens: Tokens,
 }
 
 /// A configuration that allows all of the test's traffic. `changing` always exists, `passing` comes and goes.
-fn configuration(seed: &mut Seeded, logins: &Logins, has_passing: bool) -> String {
+fn configuration(seed: &mut Rng, logins: &Logins, has_passing: bool) -> String {
     let files = seed.pick(&logins.files);
     let mut lines = vec![
         format!("auth.password_file = '{}'", files.passwords().display()),
@@ -33,7 +33,7 @@ fn configuration(seed: &mut Seeded, logins: &Logins, has_passing: bool) -> Strin
         "listeners.tcp.changing.bind = '127.0.0.1:0'".to_owned(),
         format!("listeners.tcp.changing.max_connections = {}", 100 + seed.below(100)),
         format!("listeners.tcp.changing.messages_rate = {}", seed.pick(&[0, 100_000])),
-        seed.pick(&[String::new(), logins.tokens.section()]).clone(),
+        seed.pick(&[String::new(), logins.tokens.config_section()]).clone(),
         format!("[[queue]]\nclientid = 'reader-{}'", seed.below(4)),
     ];
     if has_passing {
@@ -65,11 +65,11 @@ async fn stream(mut writer: Raw, mut reader: Raw, topic: String, is_over: Arc<At
 }
 
 #[tokio::test]
-async fn reloads_under_load_lose_no_message_and_disconnect_no_other_client() {
-    let mut seed = Seeded::announce("reloads");
-    let files = [Files::new(&["ann"], "allow all all #"), Files::new(&["ann", "bob"], "allow user ann all #")];
+async fn reloads_under_load_keep_messages_and_clients() {
+    let mut seed = Rng::from_env("reloads");
+    let files = [AuthFiles::new(&["ann"], "allow all all #"), AuthFiles::new(&["ann", "bob"], "allow user ann all #")];
     let logins = Logins { files, tokens: Tokens::default() };
-    let nodes = Configured::pair(&configuration(&mut seed, &logins, false)).await;
+    let nodes = ConfiguredNode::pair(&configuration(&mut seed, &logins, false)).await;
     let mut addresses = Vec::new();
     for it in &nodes {
         addresses.extend([it.node.mqtt(), it.address("changing").await]);

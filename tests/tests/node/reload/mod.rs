@@ -1,5 +1,6 @@
 //! `brokerctl conf reload` and SIGHUP: changes of the configuration while clients stay connected.
 
+mod atomicity;
 mod backends;
 mod bridges;
 mod dashboard;
@@ -8,43 +9,42 @@ mod limits;
 mod listeners;
 mod load;
 mod logins;
+mod lost_permissions;
 mod on_change;
 mod permissions;
 mod revocation;
 mod secrets;
 mod unreachable;
-mod whole;
-mod withdrawal;
 
 use std::net::SocketAddr;
 
 use serde_json::Value;
-use tests::ctl::Answer;
+use tests::ctl::CtlOutput;
 use tests::node::{Node, NodeOptions};
 use tests::packet::{Connect, PublishOut, Version};
 use tests::raw::Raw;
 use tests::read::Packet;
-use tests::wait::{SOON, eventually};
+use tests::wait::{MAX_WAIT, eventually};
 
 const NOT_AUTHORIZED: u8 = 0x87;
 const SHUTTING_DOWN: u8 = 0x8B;
 const QUOTA_EXCEEDED: u8 = 0x97;
 
 /// A node with a configuration file.
-struct Configured {
+struct ConfiguredNode {
     node: Node,
     file: tempfile::NamedTempFile,
 }
 
-impl Configured {
+impl ConfiguredNode {
     async fn start(text: &str) -> Self {
-        Self::start_with(NodeOptions::alone("n1"), text).await
+        Self::start_with(NodeOptions::single("n1"), text).await
     }
 
     async fn start_with(options: NodeOptions, text: &str) -> Self {
         let file = tempfile::NamedTempFile::new().unwrap();
         std::fs::write(&file, text).unwrap();
-        Self { node: Node::start(NodeOptions { file: Some(file.path().into()), ..options }).await, file }
+        Self { node: Node::start(NodeOptions { config_file: Some(file.path().into()), ..options }).await, file }
     }
 
     async fn pair(text: &str) -> [Self; 2] {
@@ -60,7 +60,7 @@ impl Configured {
         std::fs::write(&self.file, text).unwrap();
     }
 
-    async fn try_reload(&self, text: &str) -> Answer {
+    async fn try_reload(&self, text: &str) -> CtlOutput {
         self.write(text);
         self.node.ctl().run(&["conf", "reload"]).await
     }
@@ -90,12 +90,12 @@ impl Configured {
     }
 
     async fn wait_for_log(&self, text: &str) {
-        eventually(SOON, text, async || if self.node.log().contains(text) { Ok(()) } else { Err(self.node.log()) })
+        eventually(MAX_WAIT, text, async || if self.node.log().contains(text) { Ok(()) } else { Err(self.node.log()) })
             .await;
     }
 
     async fn wait_for_alarm(&self, name: &str, is_active: bool) {
-        eventually(SOON, name, async || {
+        eventually(MAX_WAIT, name, async || {
             let alarms = self.node.ctl().run(&["alarms"]).await.ok().to_string();
             if alarms.contains(name) == is_active { Ok(()) } else { Err(alarms) }
         })

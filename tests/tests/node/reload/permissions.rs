@@ -5,24 +5,24 @@ use std::sync::atomic::{AtomicU16, Ordering::Relaxed};
 
 use serde_json::json;
 use tests::cluster::metric;
-use tests::packet::{self, Will, property_two};
-use tests::service::{Request, Service};
-use tests::users::Files;
+use tests::http_service::{Request, Service};
+use tests::packet::{self, Will, property_u16};
+use tests::users::AuthFiles;
 use tests::wait::soon;
 use tokio::sync::mpsc::Receiver;
 
 use super::*;
 
-pub(super) fn source(service: &Service, keys: &str) -> String {
+pub(super) fn authz_section(service: &Service, keys: &str) -> String {
     format!("[authz.http]\nurl = '{}'\ntimeout = '1m'\n{keys}\n", service.url())
 }
 
 /// The last level of a topic is the answer.
 async fn by_topic() -> Service {
-    Service::handling(|request: Request| {
+    Service::with_handler(|request: Request| {
         let asked: Value = serde_json::from_str(&request.body).unwrap();
         match asked["topic"].as_str().unwrap().split_once('/') {
-            Some((first, _)) if first.starts_with('$') => request.answer(500, ""),
+            Some((first, _)) if first.starts_with('$') => request.respond(500, ""),
             _ => request.result(asked["topic"].as_str().unwrap().rsplit('/').next().unwrap()),
         }
     })
@@ -40,7 +40,7 @@ pub(super) async fn next(requests: &mut Receiver<Request>) -> Request {
 }
 
 pub(super) async fn wait_for_metric(node: &Node, name: &str, wanted: u64) {
-    eventually(SOON, name, async || {
+    eventually(MAX_WAIT, name, async || {
         let value = metric(node, name).await;
         if value == wanted { Ok(()) } else { Err(value.to_string()) }
     })
@@ -48,11 +48,15 @@ pub(super) async fn wait_for_metric(node: &Node, name: &str, wanted: u64) {
 }
 
 #[tokio::test]
-async fn packets_wait_in_order_while_other_clients_go_on() {
-    let (service, mut requests) = Service::holding().await;
-    let files = Files::new(&[], "allow all all free\nallow all subscribe #\n");
-    let it =
-        Configured::start(&format!("auth.acl_file = '{}'\n{}", files.rules().display(), source(&service, ""))).await;
+async fn pending_packets_keep_order_and_block_nobody() {
+    let (service, mut requests) = Service::manual().await;
+    let files = AuthFiles::new(&[], "allow all all free\nallow all subscribe #\n");
+    let it = ConfiguredNode::start(&format!(
+        "auth.acl_file = '{}'\n{}",
+        files.rules().display(),
+        authz_section(&service, "")
+    ))
+    .await;
     let (mut reader, mut device) = (it.client("reader").await, it.client("device").await);
     reader.subscribe("#", 0).await;
     let publication = |topic| PublishOut::new(topic, b"", 0, 0).encode(Version::V5);
@@ -71,9 +75,9 @@ async fn packets_wait_in_order_while_other_clients_go_on() {
 }
 
 #[tokio::test]
-async fn equal_questions_are_asked_once_and_the_queue_is_bounded() {
-    let (service, mut requests) = Service::holding().await;
-    let it = Configured::start(&source(&service, "body = '\"${topic}\"'\nconnections = 1\nqueue = 0")).await;
+async fn requests_are_coalesced_and_bounded() {
+    let (service, mut requests) = Service::manual().await;
+    let it = ConfiguredNode::start(&authz_section(&service, "body = '\"${topic}\"'\nconnections = 1\nqueue = 0")).await;
     let mut clients = Vec::new();
     for id in ["a", "b", "c"] {
         let mut client = it.client(id).await;
@@ -92,8 +96,8 @@ async fn equal_questions_are_asked_once_and_the_queue_is_bounded() {
 
 #[tokio::test]
 async fn waiting_packet_has_no_effect_after_a_takeover() {
-    let (service, mut requests) = Service::holding().await;
-    let it = Configured::start(&source(&service, "")).await;
+    let (service, mut requests) = Service::manual().await;
+    let it = ConfiguredNode::start(&authz_section(&service, "")).await;
     let (connect, message) = (Connect::v5("d").persistent(), PublishOut::new("a", b"", 2, 7).encode(Version::V5));
     let mut first = Raw::connect(it.node.mqtt(), &connect).await;
     first.send(&packet::subscribe(Version::V5, 1, &[("secret", 1)])).await;
@@ -112,7 +116,7 @@ async fn service_is_asked_about_the_real_topic() {
     let more = "[[rewrite]]\naction = 'all'\nsource = 'old/#'\nregex = '^old/.*$'\ndestination = 'new/deny'\n\
                 [[auto_subscribe]]\ntopic = 'auto/allow'\n[[auto_subscribe]]\ntopic = 'auto/deny'\n";
     let keys = "mqtt.exclusive_subscription = true\nauthz.cache_size = 1\n";
-    let it = Configured::start(&format!("{keys}{more}{}", source(&service, ""))).await;
+    let it = ConfiguredNode::start(&format!("{keys}{more}{}", authz_section(&service, ""))).await;
     let mut client = it.client("c").await;
     let filters = ["$share/g/a/allow", "$queue/a/deny", "$exclusive/b/allow", "old/allow", "a/ignore", "c/allow"];
     client.send(&packet::subscribe(Version::V5, 9, &filters.map(|filter| (filter, 0)))).await;
@@ -122,7 +126,7 @@ async fn service_is_asked_about_the_real_topic() {
         assert_eq!(client.try_publish(topic, b"").await, wanted, "{topic}");
     }
     for (topic, wanted) in [("p/allow", 0), ("", 0), ("p/deny", 0x87), ("", 0x87)] {
-        let aliased = PublishOut { properties: property_two(0x23, 1), ..PublishOut::new(topic, b"", 1, 1) };
+        let aliased = PublishOut { properties: property_u16(0x23, 1), ..PublishOut::new(topic, b"", 1, 1) };
         client.send(&aliased.encode(Version::V5)).await;
         assert_eq!(client.expect().await, Packet::Puback(1, wanted), "{topic}");
     }
@@ -136,9 +140,10 @@ async fn service_is_asked_about_the_real_topic() {
 
 #[tokio::test]
 async fn sources_decide_in_their_order() {
-    let (service, files) = (by_topic().await, Files::new(&[], "allow all all file/#\n"));
-    let text = |keys: &str| format!("auth.acl_file = '{}'\n{keys}\n{}", files.rules().display(), source(&service, ""));
-    let it = Configured::start(&text("")).await;
+    let (service, files) = (by_topic().await, AuthFiles::new(&[], "allow all all file/#\n"));
+    let text =
+        |keys: &str| format!("auth.acl_file = '{}'\n{keys}\n{}", files.rules().display(), authz_section(&service, ""));
+    let it = ConfiguredNode::start(&text("")).await;
     let mut client = it.client("c").await;
     for (keys, wanted) in [
         ("", [0, 0, 0, 0x87]),
@@ -155,7 +160,8 @@ async fn sources_decide_in_their_order() {
 #[tokio::test]
 async fn cleared_cache_ends_subscriptions_on_all_nodes() {
     let (service, status) = by_status().await;
-    let [first, second] = Configured::pair(&format!("authz.cache_for = '1h'\n{}", source(&service, ""))).await;
+    let [first, second] =
+        ConfiguredNode::pair(&format!("authz.cache_for = '1h'\n{}", authz_section(&service, ""))).await;
     let mut client = second.client("c").await;
     assert_eq!([client.subscribe("a/#", 1).await, client.try_publish("b", b"").await], [1, 0]);
     status.store(403, Relaxed);
@@ -166,10 +172,11 @@ async fn cleared_cache_ends_subscriptions_on_all_nodes() {
 }
 
 #[tokio::test]
-async fn outage_denies_but_loses_neither_subscriptions_nor_acknowledged_messages() {
+async fn outage_denies_without_losing_data() {
     let (service, status) = by_status().await;
-    let text = |on_down| format!("authz.cache_for = '0s'\nauthz.on_down = '{on_down}'\n{}", source(&service, ""));
-    let it = Configured::start(&text("cached")).await;
+    let text =
+        |on_down| format!("authz.cache_for = '0s'\nauthz.on_down = '{on_down}'\n{}", authz_section(&service, ""));
+    let it = ConfiguredNode::start(&text("cached")).await;
     let (mut reader, mut device) = (it.client("reader").await, it.client("device").await);
     assert_eq!([reader.subscribe("a", 0).await, device.try_publish("a", b"1").await], [0, 0]);
     status.store(503, Relaxed);
@@ -180,7 +187,7 @@ async fn outage_denies_but_loses_neither_subscriptions_nor_acknowledged_messages
 
     let mut old = Raw::connect(it.node.mqtt(), &Connect::v311("old")).await;
     old.send(&PublishOut::new("a", b"", 1, 1).encode(Version::V311)).await;
-    assert_eq!(old.next_or_end().await, None, "an acknowledgement would lose the message");
+    assert_eq!(old.next_packet().await, None, "an acknowledgement would lose the message");
     it.node.ctl().run(&["authz", "cache-clean"]).await.ok();
     assert_eq!(device.try_publish("a", b"").await, NOT_AUTHORIZED);
 
@@ -190,10 +197,10 @@ async fn outage_denies_but_loses_neither_subscriptions_nor_acknowledged_messages
 }
 
 #[tokio::test]
-async fn failure_for_one_client_does_not_keep_old_answers_of_others() {
-    let (service, mut requests) = Service::holding().await;
+async fn one_failure_does_not_freeze_the_cache() {
+    let (service, mut requests) = Service::manual().await;
     let keys = "authz.cache_for = '0s'\nauthz.on_down = 'cached'\nauthz.trust_username = true\n";
-    let it = Configured::start(&(keys.to_owned() + &source(&service, "connections = 1"))).await;
+    let it = ConfiguredNode::start(&(keys.to_owned() + &authz_section(&service, "connections = 1"))).await;
     let mut device = Raw::connect(it.node.mqtt(), &Connect::v5("d").login("claimed", "")).await;
     let mut other = it.client("other").await;
     let allow = async {
@@ -219,7 +226,7 @@ async fn failure_for_one_client_does_not_keep_old_answers_of_others() {
             request.result("deny");
         }
     });
-    eventually(SOON, "the new answer", async || {
+    eventually(MAX_WAIT, "the new answer", async || {
         if device.try_publish("a", b"").await == NOT_AUTHORIZED { Ok(()) } else { Err("allowed".to_owned()) }
     })
     .await;
@@ -227,24 +234,28 @@ async fn failure_for_one_client_does_not_keep_old_answers_of_others() {
 
 #[tokio::test]
 async fn silent_service_denies_after_its_timeout() {
-    let (service, _requests) = Service::holding().await;
-    let it = Configured::start(&source(&service, "").replace("'1m'", "'100ms'")).await;
+    let (service, _requests) = Service::manual().await;
+    let it = ConfiguredNode::start(&authz_section(&service, "").replace("'1m'", "'100ms'")).await;
     assert_eq!(it.client("c").await.subscribe("a", 0).await, NOT_AUTHORIZED);
     it.wait_for_alarm("no answer within 100ms", true).await;
 }
 
 #[tokio::test]
-async fn cleared_cache_reaches_open_questions_and_outlasts_an_outage() {
-    let (service, mut requests) = Service::holding().await;
-    let files = Files::new(&[], "deny all all other\n");
-    let it =
-        Configured::start(&format!("auth.acl_file = '{}'\n{}", files.rules().display(), source(&service, ""))).await;
+async fn cache_clean_covers_pending_requests() {
+    let (service, mut requests) = Service::manual().await;
+    let files = AuthFiles::new(&[], "deny all all other\n");
+    let it = ConfiguredNode::start(&format!(
+        "auth.acl_file = '{}'\n{}",
+        files.rules().display(),
+        authz_section(&service, "")
+    ))
+    .await;
     let mut client = it.client("c").await;
     client.send(&packet::subscribe(Version::V5, 1, &[("a", 0)])).await;
     let outdated = next(&mut requests).await;
     it.node.ctl().run(&["authz", "cache-clean"]).await.ok();
     outdated.result("allow");
-    next(&mut requests).await.answer(500, "");
+    next(&mut requests).await.respond(500, "");
     next(&mut requests).await.result("allow");
     files.write_rules("a mistake\n");
     assert_eq!(it.node.ctl().run(&["authz", "cache-clean"]).await.code, 1);

@@ -12,13 +12,13 @@ use tests::cluster::metric;
 use tests::node::Node;
 use tests::packet::Connect;
 use tests::pki::Pki;
-use tests::wait::{SOON, eventually, soon, within};
+use tests::wait::{MAX_WAIT, eventually, soon, within};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio::process::Command;
 use tokio_rustls::TlsConnector;
 
-use super::{Configured, NOT_AUTHORIZED};
+use super::{ConfiguredNode, NOT_AUTHORIZED};
 
 type Stream = tokio_rustls::client::TlsStream<TcpStream>;
 
@@ -102,12 +102,12 @@ async fn expect_open(stream: &mut Stream) {
 async fn expect_revoked(mut stream: Stream) {
     let mut rest = Vec::new();
     // An unoptimized node reads a list of 100,000 entries beside all other tests.
-    let _ = within(SOON * 6, "the end", stream.read_to_end(&mut rest)).await;
+    let _ = within(MAX_WAIT * 6, "the end", stream.read_to_end(&mut rest)).await;
     assert!(rest.windows(3).any(|it| matches!(it, [0xe0, _, NOT_AUTHORIZED])), "{rest:x?}");
 }
 
 async fn expect_metric(node: &Node, name: &str, expected: u64) {
-    eventually(SOON, name, async || {
+    eventually(MAX_WAIT, name, async || {
         let value = metric(node, name).await;
         if value == expected { Ok(()) } else { Err(value.to_string()) }
     })
@@ -130,7 +130,7 @@ async fn every_kind_of_reload_closes_revoked_connections() {
     pki.client("second", "ca", 4);
     pki.client("third", "ca", 0x80);
     let config = |has_crl| listener(&pki, "tls", has_crl) + &listener(&pki, "wss", has_crl);
-    let one = Configured::start(&config(false)).await;
+    let one = ConfiguredNode::start(&config(false)).await;
     let (node, of) = (&one.node, |name| client(&pki, &[name], &TLS13));
     let mut good = connect(node, &of("good"), "good").await.unwrap();
     let stolen = connect(node, &of("stolen"), "stolen").await.unwrap();
@@ -150,7 +150,7 @@ async fn every_kind_of_reload_closes_revoked_connections() {
     expect_revoked(second).await;
 
     pki.write("lists.crl", list + &pki.crl("ca", 5..100_000, ""));
-    node.hang_up();
+    node.sighup();
     expect_revoked(third).await;
 
     for name in ["stolen", "second", "third"] {
@@ -159,7 +159,7 @@ async fn every_kind_of_reload_closes_revoked_connections() {
     expect_open(&mut good).await;
     connect(node, &of("good"), "new").await.unwrap();
     expect_metric(node, "listener.tls.revoked", 4).await;
-    eventually(SOON, "the log names a closed client", async || {
+    eventually(MAX_WAIT, "the log names a closed client", async || {
         let is_named = |line: &str| line.contains("stolen") && line.contains("its certificate or its CA was revoked");
         if node.log().lines().any(is_named) { Ok(()) } else { Err(node.log()) }
     })
@@ -169,12 +169,12 @@ async fn every_kind_of_reload_closes_revoked_connections() {
 #[tokio::test]
 async fn tickets_do_not_bypass_revocation() {
     let pki = pki();
-    let [first, second] = Configured::pair(&listener(&pki, "tls", true)).await;
+    let [first, second] = ConfiguredNode::pair(&listener(&pki, "tls", true)).await;
     let mut clients = Vec::new();
     for version in [&TLS12, &TLS13] {
         for (name, node) in [("good", &second.node), ("stolen", &first.node), ("stolen", &second.node)] {
             let client = client(&pki, &[name], version);
-            eventually(SOON, "a ticket of the first node works", async || {
+            eventually(MAX_WAIT, "a ticket of the first node works", async || {
                 connect(&first.node, &client, "").await.unwrap();
                 let kind = connect(node, &client, "").await.unwrap().get_ref().1.handshake_kind();
                 if kind == Some(HandshakeKind::Resumed) { Ok(()) } else { Err(format!("{kind:?}")) }
@@ -199,7 +199,7 @@ async fn tickets_do_not_bypass_revocation() {
 async fn revocation_between_handshake_and_connect() {
     let pki = pki();
     let config = |has_crl| format!("[mqtt]\nconnect_timeout = \"1h\"\n{}", listener(&pki, "tls", has_crl));
-    let one = Configured::start(&config(false)).await;
+    let one = ConfiguredNode::start(&config(false)).await;
     let mut owner = connect(&one.node, &client(&pki, &["good"], &TLS13), "pump").await.unwrap();
     let mut waiting = handshake(&one.node, "tls:a", &client(&pki, &["stolen"], &TLS13)).await.unwrap();
     expect_metric(&one.node, "listener.tls.full", 2).await;
@@ -221,7 +221,7 @@ async fn lists_apply_to_their_own_ca_and_to_intermediate_cas() {
     }
     let trusted = ["ca", "unlisted", "plant", "plant+new", "hall"];
     pki.write("trusted.pem", trusted.map(|name| pki.read(&format!("{name}.pem"))).concat());
-    let one = Configured::start(&listener(&pki, "tls", true)).await;
+    let one = ConfiguredNode::start(&listener(&pki, "tls", true)).await;
     let mut clients = Vec::new();
     for (issuer, serial, sends_ca, is_revoked) in [
         ("ca", 20, true, false), // the list has the serial number of the root
@@ -246,16 +246,16 @@ async fn lists_apply_to_their_own_ca_and_to_intermediate_cas() {
 }
 
 #[tokio::test]
-async fn expired_list_stays_in_force_and_raises_alarm() {
+async fn expired_crl_applies_and_raises_alarm() {
     let pki = pki();
     pki.write("lists.crl", pki.crl("ca", [3], "-crl_lastupdate 20200101000000Z -crl_nextupdate 20200201000000Z"));
     let (config, expired) = (listener(&pki, "tls", true), "the revocation list of `ca` expired");
     let (is_valid, output) = check_config(&pki, &config).await;
     assert!(is_valid && output.contains(expired), "{output}");
-    let one = Configured::start(&config).await;
+    let one = ConfiguredNode::start(&config).await;
     connect(&one.node, &client(&pki, &["good"], &TLS13), "good").await.unwrap();
     assert!(connect(&one.node, &client(&pki, &["stolen"], &TLS13), "stolen").await.is_err());
-    eventually(SOON, "an alarm with a remedy", async || {
+    eventually(MAX_WAIT, "an alarm with a remedy", async || {
         let alarms = one.node.ctl().run(&["alarms", "list"]).await.ok().to_string();
         if alarms.contains(expired) && alarms.contains("a new list from that CA") { Ok(()) } else { Err(alarms) }
     })
@@ -269,7 +269,7 @@ async fn unusable_file_is_refused_and_old_list_stays() {
     pki.ca("ca+forged", None, 1);
     let (config, list) = (listener(&pki, "tls", true), pki.crl("ca", [3], ""));
     pki.write("lists.crl", &list);
-    let one = Configured::start(&config).await;
+    let one = ConfiguredNode::start(&config).await;
     let der = CertificateRevocationListDer::from_pem_slice(list.as_bytes()).unwrap().to_vec();
     for (content, why) in [
         (Vec::new(), "contains no revocation list"),
@@ -313,10 +313,10 @@ async fn reload_tls(node: &Node, error: &str) {
 }
 
 #[tokio::test]
-async fn only_a_newer_list_takes_a_revocation_back() {
+async fn only_newer_crl_undoes_a_revocation() {
     let pki = pki();
     pki.write("lists.crl", pki.numbered_crl("ca", &[3], 5, 5));
-    let (one, older) = (Configured::start(&listener(&pki, "tls", true)).await, "has an older list of `ca`");
+    let (one, older) = (ConfiguredNode::start(&listener(&pki, "tls", true)).await, "has an older list of `ca`");
     for (list, error, wanted) in [
         (pki.numbered_crl("ca", &[2], 4, 4), older, "good"),
         (pki.numbered_crl("ca", &[], 4, 5), older, "good"),
@@ -339,7 +339,7 @@ async fn newer_list_survives_reloads_and_a_restart() {
     let pki = pki();
     let (config, old) = (listener(&pki, "tls", true), pki.numbered_crl("ca", &[], 1, 1));
     pki.write("lists.crl", &old);
-    let mut one = Configured::start(&config).await;
+    let mut one = ConfiguredNode::start(&config).await;
     pki.write("lists.crl", pki.numbered_crl("ca", &[3], 2, 2));
     reload_tls(&one.node, "").await;
     pki.write("lists.crl", &old);
@@ -365,7 +365,7 @@ async fn each_ca_keeps_its_own_list() {
     pki.client("three", "ca+new", 3);
     let (old, new) = (pki.crl("ca", [3], ""), pki.crl("ca+new", [2], ""));
     pki.write("lists.crl", &old);
-    let one = Configured::start(&listener(&pki, "tls", true)).await;
+    let one = ConfiguredNode::start(&listener(&pki, "tls", true)).await;
     let both = pki.read("ca.pem") + &pki.read("ca+new.pem");
     let (later, damaged) = (pki.crl("ca", [2, 3], ""), new.replacen('\n', "\n!", 1));
     for (trusted, lists, error, wanted) in [
@@ -390,14 +390,14 @@ async fn issuer_may_have_another_encoding() {
     pki.write("twin.key", pki.read("ca.key"));
     pki.openssl("req -x509 -config twin.cnf -subj /CN=CA -key twin.key -out twin.pem");
     pki.write("lists.crl", pki.crl("twin", [3], ""));
-    let one = Configured::start(&listener(&pki, "tls", true)).await;
+    let one = ConfiguredNode::start(&listener(&pki, "tls", true)).await;
     assert_eq!(accepted(&one.node, &pki, "good stolen").await, "good");
 }
 
 #[tokio::test]
 async fn bad_file_blocks_no_other() {
     let pki = pki();
-    let one = Configured::start(&listener(&pki, "tls", true)).await;
+    let one = ConfiguredNode::start(&listener(&pki, "tls", true)).await;
     for (serial, file) in (10..).zip(["server.pem", "server.key", "trusted.pem"]) {
         pki.client("next", "ca", serial);
         let (good, next, content) = (client(&pki, &["good"], &TLS13), client(&pki, &["next"], &TLS13), pki.read(file));
@@ -405,7 +405,7 @@ async fn bad_file_blocks_no_other() {
         pki.write(file, "");
         pki.write("lists.crl", pki.crl("ca", 10..=serial, ""));
         if file == "server.key" {
-            one.node.hang_up()
+            one.node.sighup()
         } else {
             reload_tls(&one.node, file).await
         }
@@ -424,12 +424,12 @@ async fn bad_file_blocks_no_other() {
 
 #[tokio::test]
 async fn service_identifies_a_client_by_its_certificate() {
-    let (pki, (service, mut requests)) = (pki(), tests::service::Service::holding().await);
+    let (pki, (service, mut requests)) = (pki(), tests::http_service::Service::manual().await);
     let login = format!(
         "[auth.http]\nurl = '{}'\ntimeout = '1m'\nbody = '[\"${{cert_common_name}}\",\"${{cert_subject}}\",\"${{listener}}\"]'\n",
         service.url()
     );
-    let it = Configured::start(&(login + &listener(&pki, "tls", false))).await;
+    let it = ConfiguredNode::start(&(login + &listener(&pki, "tls", false))).await;
     let answer = async {
         let request = requests.recv().await.unwrap();
         assert_eq!(request.body, r#"["good","CN=good","tls:a"]"#);
@@ -442,7 +442,7 @@ async fn service_identifies_a_client_by_its_certificate() {
 #[tokio::test]
 async fn revoked_certificate_has_no_will() {
     let pki = pki();
-    let it = Configured::start(&listener(&pki, "tls", true)).await;
+    let it = ConfiguredNode::start(&listener(&pki, "tls", true)).await;
     let (mut reader, mut streams) = (it.client("reader").await, Vec::new());
     reader.subscribe("wills", 0).await;
     for name in ["stolen", "good"] {
@@ -462,13 +462,13 @@ async fn revoked_certificate_has_no_will() {
 }
 
 #[tokio::test]
-async fn revocation_reaches_a_will_and_a_delayed_message_after_a_restart() {
+async fn revocation_covers_stored_wills_and_delayed() {
     let pki = pki();
     let config = format!("persistence.backend = 'disk'\n{}", listener(&pki, "tls", true));
-    let mut it = Configured::start(&config).await;
+    let mut it = ConfiguredNode::start(&config).await;
     for name in ["stolen", "good"] {
         let mut stream = handshake(&it.node, "tls:a", &client(&pki, &[name], &TLS13)).await.unwrap();
-        exchange(&mut stream, &super::withdrawal::with_late_will(name).encode()).await.unwrap();
+        exchange(&mut stream, &super::lost_permissions::with_late_will(name).encode()).await.unwrap();
         let delayed = super::PublishOut::new("$delayed/9999/a", b"", 1, 1).encode(super::Version::V5);
         exchange(&mut stream, &delayed).await.unwrap();
     }
@@ -486,10 +486,10 @@ async fn revocation_reaches_a_will_and_a_delayed_message_after_a_restart() {
 }
 
 #[tokio::test]
-async fn list_from_before_the_restore_of_a_ca_takes_nothing_back() {
+async fn crl_from_before_ca_restore_is_refused() {
     let pki = pki();
     pki.write("lists.crl", pki.numbered_crl("ca", &[], 9, 1));
-    let one = Configured::start(&listener(&pki, "tls", true)).await;
+    let one = ConfiguredNode::start(&listener(&pki, "tls", true)).await;
     for (list, error) in [(pki.numbered_crl("ca", &[3], 5, 2), ""), (pki.read("lists.crl"), "has an older list")] {
         pki.write("lists.crl", list);
         reload_tls(&one.node, error).await;
@@ -506,7 +506,7 @@ async fn list_of_a_dropped_intermediate_survives_restarts() {
     let of_root = pki.read("lists.crl");
     pki.write("trusted.pem", pki.read("ca.pem") + &pki.read("plant.pem"));
     pki.write("lists.crl", pki.crl("plant", [5], "") + &of_root);
-    let mut one = Configured::start(&listener(&pki, "tls", true)).await;
+    let mut one = ConfiguredNode::start(&listener(&pki, "tls", true)).await;
     pki.write("trusted.pem", pki.read("ca.pem"));
     pki.write("lists.crl", of_root);
     for _ in 0..2 {
@@ -523,7 +523,7 @@ async fn list_of_a_dropped_intermediate_survives_restarts() {
 #[tokio::test]
 async fn leftover_list_does_not_keep_its_ca_trusted() {
     let pki = pki();
-    let one = Configured::start(&listener(&pki, "tls", true)).await;
+    let one = ConfiguredNode::start(&listener(&pki, "tls", true)).await;
     pki.ca("next", None, 1);
     pki.client("new", "next", 2);
     pki.write("trusted.pem", pki.read("next.pem"));

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering::Relaxed};
 
-use tests::service::Service;
+use tests::http_service::Service;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpListener;
 use tokio::task::JoinSet;
@@ -23,7 +23,7 @@ fn section(role: &str, kind: &str, address: SocketAddr) -> String {
 }
 
 /// Closes each connection, as a load balancer without servers does. Counts them.
-async fn closing() -> (SocketAddr, Arc<AtomicU32>, JoinSet<()>) {
+async fn closing_server() -> (SocketAddr, Arc<AtomicU32>, JoinSet<()>) {
     let (listener, count) = (TcpListener::bind("127.0.0.1:0").await.unwrap(), Arc::new(AtomicU32::new(0)));
     let (address, counted, mut task) = (listener.local_addr().unwrap(), count.clone(), JoinSet::new());
     task.spawn(async move {
@@ -34,23 +34,23 @@ async fn closing() -> (SocketAddr, Arc<AtomicU32>, JoinSet<()>) {
     (address, count, task)
 }
 
-async fn code(it: &Configured, name: &str) -> u8 {
+async fn connack_code(it: &ConfiguredNode, name: &str) -> u8 {
     Raw::try_connect(it.node.mqtt(), &Connect::v5("").login(name, "word")).await.1.code
 }
 
 #[tokio::test]
 async fn failed_connections_back_off() {
-    let it = Configured::start("").await;
+    let it = ConfiguredNode::start("").await;
     for kind in KINDS {
-        let (address, connections, _task) = closing().await;
+        let (address, connections, _task) = closing_server().await;
         it.reload(&section("auth", kind, address)).await;
         for number in 0..60 {
-            assert_eq!(code(&it, &format!("u{number}")).await, 0x88);
+            assert_eq!(connack_code(&it, &format!("u{number}")).await, 0x88);
         }
         let before = connections.load(Relaxed);
         assert!(before < 40, "{kind}: {before} connections");
         it.reload(&section("auth", kind, address)).await;
-        code(&it, "u").await;
+        connack_code(&it, "u").await;
         assert!(connections.load(Relaxed) > before, "{kind}: a reload ends the pause");
     }
 }
@@ -58,7 +58,7 @@ async fn failed_connections_back_off() {
 #[tokio::test]
 async fn client_that_breaks_connections_locks_out_nobody() {
     let (listener, mut task) = (TcpListener::bind("127.0.0.1:0").await.unwrap(), JoinSet::new());
-    let it = Configured::start(&section("auth", "http", listener.local_addr().unwrap())).await;
+    let it = ConfiguredNode::start(&section("auth", "http", listener.local_addr().unwrap())).await;
     task.spawn(async move {
         while let Ok((mut stream, _)) = listener.accept().await {
             let mut start = [0; 9];
@@ -69,21 +69,21 @@ async fn client_that_breaks_connections_locks_out_nobody() {
         }
     });
     for _ in 0..12 {
-        assert_eq!(code(&it, "bad").await, 0x88);
+        assert_eq!(connack_code(&it, "bad").await, 0x88);
     }
-    assert_eq!(code(&it, "good").await, 0);
+    assert_eq!(connack_code(&it, "good").await, 0);
 }
 
 #[tokio::test]
 async fn doctor_tries_every_backend() {
-    let (address, _, _task) = closing().await;
+    let (address, _, _task) = closing_server().await;
     let mut text = format!("[auth.jwt]\nkeys = 'http://{address}/'\nissuer = 'i'\naudience = 'a'\n");
     let mut keys = vec!["auth.jwt.keys".to_owned()];
     for (role, kind) in ["auth", "authz"].into_iter().flat_map(|role| KINDS.map(|kind| (role, kind))) {
         text += &section(role, kind, address);
         keys.push(format!("{role}.{kind}"));
     }
-    let it = Configured::start(&text).await;
+    let it = ConfiguredNode::start(&text).await;
     let doctor = async || it.node.ctl().run(&["doctor"]).await.ok().to_string();
     let said = doctor().await;
     for key in keys {

@@ -26,7 +26,7 @@ async fn hot_readings_fill_columns_of_postgres() {
     let text = example("Readings above", "toml")
         .replace("postgres://db.example.com/metrics", &address)
         .replace("/etc/brokerd/history.password", password.path().to_str().unwrap());
-    let broker = Configured::with(&text).await;
+    let broker = ConfiguredNode::start(&text).await;
     let mut device = broker.client("device").await;
     for (room, celsius) in [("cellar", "12"), ("hall", "null"), ("x'); DROP TABLE hot; --", "30.5")] {
         device.publish(&format!("sensors/{room}/air"), format!("{{\"celsius\": {celsius}}}").as_bytes(), 1).await;
@@ -40,14 +40,14 @@ async fn hot_readings_fill_columns_of_postgres() {
 }
 
 #[tokio::test]
-async fn chat_hears_of_a_device_that_goes_offline() {
+async fn offline_event_reaches_chat_webhook() {
     let mut chat = Recorder::start(|_| 200).await;
     let address = format!("http://{}", chat.address());
     let broker =
-        Configured::with(&example("A chat message", "toml").replace("https://chat.example.com", &address)).await;
+        ConfiguredNode::start(&example("A chat message", "toml").replace("https://chat.example.com", &address)).await;
     let mut curious = broker.subscriber("$presence/#").await;
     let _replaced = broker.client("pump \"7\"").await;
-    broker.client("pump \"7\"").await.abandon();
+    broker.client("pump \"7\"").await.abort();
     let request = chat.next().await;
     assert!(
         request.head.starts_with("POST /hooks/devices ") && request.head.contains("x-channel: operations"),
@@ -85,7 +85,7 @@ async fn readings_reach_influxdb() {
         .await;
     };
     until_answer_has("CREATE+DATABASE+metrics", "results").await;
-    let broker = Configured::with(
+    let broker = ConfiguredNode::start(
         &example("Readings into InfluxDB", "toml").replace("influx.example.com:8086", &address.to_string()),
     )
     .await;
@@ -102,7 +102,7 @@ async fn readings_reach_influxdb() {
 
 #[tokio::test]
 async fn array_becomes_a_message_for_each_sensor() {
-    let broker = Configured::with(example("One message for each", "toml")).await;
+    let broker = ConfiguredNode::start(example("One message for each", "toml")).await;
     let mut subscriber = broker.subscriber("readings/#").await;
     let sensors = br#"{"sensors": [{"name": "air", "value": 21.5}, {"name": "door", "value": "open"}]}"#;
     broker.client("box").await.publish("devices/7/all", sensors, 2).await;
@@ -114,7 +114,7 @@ async fn array_becomes_a_message_for_each_sensor() {
 
 #[tokio::test]
 async fn invalid_payloads_are_refused() {
-    let broker = Configured::with(example("Invalid payloads", "toml")).await;
+    let broker = ConfiguredNode::start(example("Invalid payloads", "toml")).await;
     let (mut subscriber, mut device) = (broker.subscriber("sensors/#").await, broker.client("device").await);
     for invalid in [&b"on"[..], br#"{"celsius": "hot"}"#, b"{}", &[0xff], "[".repeat(1000).as_bytes()] {
         assert_eq!(device.try_publish("sensors/a/air", invalid).await, 0x99);

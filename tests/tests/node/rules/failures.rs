@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use store::contract::servers::{Kind, Server};
-use tests::wait::{SOON, eventually};
+use tests::wait::{MAX_WAIT, eventually};
 use tests::webhook::Recorder;
 
 use super::*;
@@ -13,8 +13,8 @@ fn webhook(server: &Recorder, keys: &str) -> String {
     format!("[bridges.out]\naddress = 'http://{}'\n{keys}\n{rule}", server.address())
 }
 
-async fn until_shown(broker: &Configured, command: &[&str], wanted: &str) {
-    eventually(SOON * 3, wanted, async || {
+async fn wait_for_output(broker: &ConfiguredNode, command: &[&str], wanted: &str) {
+    eventually(MAX_WAIT * 3, wanted, async || {
         let shown = broker.node.ctl().run(command).await.stdout;
         if shown.contains(wanted) { Ok(()) } else { Err(shown) }
     })
@@ -22,9 +22,9 @@ async fn until_shown(broker: &Configured, command: &[&str], wanted: &str) {
 }
 
 #[tokio::test]
-async fn reject_rule_refuses_what_it_cannot_read() {
+async fn reject_rule_refuses_invalid_json() {
     let broker =
-        Configured::with("[rules.r]\nsql = 'SELECT * FROM \"t\" WHERE payload.n > 5'\nactions = ['reject']").await;
+        ConfiguredNode::start("[rules.r]\nsql = 'SELECT * FROM \"t\" WHERE payload.n > 5'\nactions = ['reject']").await;
     let (mut subscriber, mut device) = (broker.subscriber("t").await, broker.client("device").await);
     assert_eq!(device.try_publish("t", b"{\"n\": 9,}").await, 0x99);
     device.publish("t", b"{}", 1).await;
@@ -34,19 +34,19 @@ async fn reject_rule_refuses_what_it_cannot_read() {
 #[tokio::test]
 async fn corrected_webhook_applies_to_waiting_and_rejected_outputs() {
     let mut server = Recorder::start(|request| if request.head.starts_with("PUT /new/") { 200 } else { 404 }).await;
-    let broker = Configured::with(&webhook(&server, "path = '/old/${clientid}'\nbody = 'wrong'")).await;
+    let broker = ConfiguredNode::start(&webhook(&server, "path = '/old/${clientid}'\nbody = 'wrong'")).await;
     let mut device = broker.client("pump").await;
     device.publish("t/skipped", b"{\"n\": 1}", 1).await;
     device.publish("t/waiting", "{\"n\": 2.50, \"s\": \"\u{7f}\u{ffff}\"}".as_bytes(), 1).await;
-    until_shown(&broker, &["bridges", "list"], "404 Not Found").await;
+    wait_for_output(&broker, &["bridges", "list"], "404 Not Found").await;
     broker.node.ctl().run(&["bridges", "skip", "out"]).await.ok();
-    until_shown(&broker, &["bridges", "rejected", "out"], "t/skipped").await;
+    wait_for_output(&broker, &["bridges", "rejected", "out"], "t/skipped").await;
     let keys = "method = 'PUT'\nheaders = ['X-Key: 1']\npath = '/new/${clientid}'\nbody = '[${payload.n}]'";
     broker.reload(&webhook(&server, keys)).await.ok();
     let request = server.next().await;
     assert!(request.head.contains("/new/pump ") && request.head.contains("x-key: 1"), "{request:?}");
     assert_eq!(request.text(), "[2.50]");
-    until_shown(&broker, &["bridges", "rejected", "out"], "t/skipped").await;
+    wait_for_output(&broker, &["bridges", "rejected", "out"], "t/skipped").await;
     broker.node.ctl().run(&["bridges", "rejected", "out", "retry", "--all"]).await.ok();
     assert_eq!(server.next().await.text(), "[1]");
 }
@@ -60,9 +60,9 @@ async fn one_device_does_not_block_a_webhook() {
             request.text().split_once("bad").map_or(200, |(_, rest)| rest[..3].parse().unwrap())
         })
         .await;
-        let broker = Configured::with(&webhook(&server, keys)).await;
+        let broker = ConfiguredNode::start(&webhook(&server, keys)).await;
         broker.client(&format!("bad{status}")).await.publish("t/bad", b"", 1).await;
-        until_shown(&broker, &["bridges", "list"], &format!("answers {status}")).await;
+        wait_for_output(&broker, &["bridges", "list"], &format!("answers {status}")).await;
         let mut missing = BTreeSet::from(["pump", "valve", "meter"]);
         for device in &missing {
             broker.client(device).await.publish(device, b"", 1).await;
@@ -72,23 +72,24 @@ async fn one_device_does_not_block_a_webhook() {
             missing.retain(|device| !request.text().contains(device));
         }
         if status != 503 {
-            until_shown(&broker, &["bridges", "rejected", "out"], "t/bad").await;
+            wait_for_output(&broker, &["bridges", "rejected", "out"], "t/bad").await;
         }
     }
 }
 
 #[tokio::test]
-async fn server_that_knows_no_device_is_left_for_the_next() {
+async fn constant_404_fails_over_to_next_server() {
     let (wrong, mut right) = (Recorder::start(|_| 404).await, Recorder::start(|_| 200).await);
     let addresses = format!("['http://{}', 'http://{}']", wrong.address(), right.address());
     let broker =
-        Configured::with(&format!("[bridges.out]\naddress = {addresses}\ntopic = ['t']\nbody = '${{payload}}'")).await;
+        ConfiguredNode::start(&format!("[bridges.out]\naddress = {addresses}\ntopic = ['t']\nbody = '${{payload}}'"))
+            .await;
     broker.client("pump").await.publish("t", b"1", 1).await;
     assert_eq!(right.next().await.text(), "1");
 }
 
 #[tokio::test]
-async fn corrected_statement_gets_the_waiting_rows_with_all_digits() {
+async fn corrected_statement_gets_exact_queued_rows() {
     let server = tokio::task::spawn_blocking(|| Server::start(Kind::Postgres)).await.unwrap();
     server.tell("CREATE TABLE sums (n numeric)").unwrap();
     let sections = |table: &str, key: &str| {
@@ -100,10 +101,10 @@ async fn corrected_statement_gets_the_waiting_rows_with_all_digits() {
         )
     };
     let (broker, numbers) =
-        (Configured::with(&sections("smus", "m")).await, "0.123456789012345678900,89000000000000000001");
+        (ConfiguredNode::start(&sections("smus", "m")).await, "0.123456789012345678900,89000000000000000001");
     broker.client("till").await.publish("t", format!("[{numbers}]").as_bytes(), 1).await;
     broker.reload(&sections("sums", "n")).await.ok();
-    eventually(SOON * 3, "the rows arrive", async || {
+    eventually(MAX_WAIT * 3, "the rows arrive", async || {
         let rows = server.tell("SELECT string_agg(n::text, ',' ORDER BY n) FROM sums");
         if rows.as_deref() == Some(numbers) { Ok(()) } else { Err(format!("{rows:?}")) }
     })
@@ -114,6 +115,6 @@ async fn corrected_statement_gets_the_waiting_rows_with_all_digits() {
 async fn empty_headers_file_is_refused() {
     let (server, file) = (Recorder::start(|_| 200).await, tempfile::NamedTempFile::new().unwrap());
     let sections = webhook(&server, &format!("headers_file = '{}'", file.path().display()));
-    let refused = Configured::with("").await.reload(&sections).await;
+    let refused = ConfiguredNode::start("").await.reload(&sections).await;
     assert!(refused.code != 0 && format!("{refused:?}").contains("is empty"), "{refused:?}");
 }

@@ -2,19 +2,19 @@
 
 use tests::cluster::metric;
 use tests::packet::{PublishOut, Version, Will};
-use tests::wait::{SOON, eventually};
+use tests::wait::{MAX_WAIT, eventually};
 
 use super::*;
 
 #[tokio::test]
 async fn wills_and_delayed_messages_run_rules_once() {
-    let rules = republishing("copy", "in/#", "out/${clientid}") + &republishing("later", "loop", "$delayed/0/loop");
-    let broker = Configured::with(&rules).await;
+    let rules = republish_rule("copy", "in/#", "out/${clientid}") + &republish_rule("later", "loop", "$delayed/0/loop");
+    let broker = ConfiguredNode::start(&rules).await;
     let mut subscriber = broker.subscriber("out/#").await;
     let mut device = Raw::connect(broker.node.mqtt(), &Connect::v5("device").will(Will::new("in/will", "gone"))).await;
     device.publish("$delayed/0/in/x", b"late", 1).await;
     assert_eq!(next(&mut subscriber).await, "out/device late");
-    device.abandon();
+    device.abort();
     assert_eq!(next(&mut subscriber).await, "out/device gone");
     subscriber.subscribe("loop", 1).await;
     broker.client("other").await.publish("loop", b"x", 1).await;
@@ -26,12 +26,13 @@ async fn wills_and_delayed_messages_run_rules_once() {
 async fn refused_output_refuses_the_original() {
     let queue = "[[queue]]\nclientid = 'ingest'\nqueue_bytes = '64KiB'\nwhen_full = 'refuse'\n";
     let broker =
-        Configured::with(&(republishing("copy", "in", "out").replace("topic =", "qos = 1, topic =") + queue)).await;
+        ConfiguredNode::start(&(republish_rule("copy", "in", "out").replace("topic =", "qos = 1, topic =") + queue))
+            .await;
     let mut ingest = Raw::connect(broker.node.mqtt(), &Connect::v5("ingest").persistent()).await;
     ingest.subscribe("out", 1).await;
     ingest.disconnect().await;
     let mut device = broker.client("device").await;
-    eventually(SOON, "the queue is full", async || match device.try_publish("in", &[b'x'; 40_000]).await {
+    eventually(MAX_WAIT, "the queue is full", async || match device.try_publish("in", &[b'x'; 40_000]).await {
         0x97 => Ok(()),
         code => Err(format!("{code:#x}")),
     })
@@ -46,7 +47,7 @@ async fn refused_output_refuses_the_original() {
 #[tokio::test]
 async fn failing_rule_is_counted_and_affects_nothing_else() {
     let failing = "[rules.a]\nsql = 'SELECT payload.x FROM \"in\"'\nactions = ['console']\non_error = 'out/failed'\n";
-    let broker = Configured::with(&(republishing("b", "in", "out/copy") + failing)).await;
+    let broker = ConfiguredNode::start(&(republish_rule("b", "in", "out/copy") + failing)).await;
     let (mut subscriber, mut device) = (broker.subscriber("#").await, broker.client("device").await);
     device.publish("in", b"secret", 1).await;
     for wanted in ["in secret", "out/failed secret", "out/copy secret"] {
@@ -54,7 +55,7 @@ async fn failing_rule_is_counted_and_affects_nothing_else() {
     }
     subscriber.disconnect().await;
     assert_eq!(metric(&broker.node, "rules.failed").await, 1);
-    eventually(SOON * 3, "one failure raises the alarm", async || {
+    eventually(MAX_WAIT * 3, "one failure raises the alarm", async || {
         let alarms = broker.node.ctl().run(&["alarms"]).await.stdout;
         if alarms.contains("rule_failing") && alarms.contains("not JSON") { Ok(()) } else { Err(alarms) }
     })
@@ -63,15 +64,15 @@ async fn failing_rule_is_counted_and_affects_nothing_else() {
 }
 
 #[tokio::test]
-async fn each_message_gets_the_old_rules_or_the_new_ones() {
-    let broker = Configured::with(&republishing("copy", "in", "out/0")).await;
+async fn rule_reload_is_atomic() {
+    let broker = ConfiguredNode::start(&republish_rule("copy", "in", "out/0")).await;
     let (mut subscriber, mut device) = (broker.subscriber("out/#").await, broker.client("device").await);
     let refused =
-        broker.reload(&(republishing("copy", "in", "out/never") + "[rules.bad]\nsql = 'SELECT x FROM \"t\"'")).await;
+        broker.reload(&(republish_rule("copy", "in", "out/never") + "[rules.bad]\nsql = 'SELECT x FROM \"t\"'")).await;
     assert!(refused.code != 0 && format!("{refused:?}").contains("line 1, column 8"), "{refused:?}");
     let reloading = async {
         for version in 1..=3 {
-            broker.reload(&republishing("copy", "in", &format!("out/{version}"))).await.ok();
+            broker.reload(&republish_rule("copy", "in", &format!("out/{version}"))).await.ok();
         }
     };
     let publishing = async {
@@ -90,7 +91,7 @@ async fn each_message_gets_the_old_rules_or_the_new_ones() {
 
 #[tokio::test]
 async fn clients_cannot_use_the_topics_of_outputs() {
-    let broker = Configured::with("").await;
+    let broker = ConfiguredNode::start("").await;
     let mut client = broker.client("device").await;
     for filter in ["$rule/#", "$rule/shop/+", "$share/g/$rule/#", "$queue/$rule/#"] {
         assert_eq!(client.subscribe(filter, 1).await, 0x87, "{filter}");
@@ -102,10 +103,10 @@ async fn clients_cannot_use_the_topics_of_outputs() {
 }
 
 #[tokio::test]
-async fn packets_after_expensive_ones_wait_but_arrive() {
+async fn expensive_rules_defer_later_packets() {
     let expensive =
         "[rules.slow]\nsql = 'SELECT length([1..60000]) AS n FROM \"in\" WHERE n = 0'\nactions = ['console']\n";
-    let broker = Configured::with(expensive).await;
+    let broker = ConfiguredNode::start(expensive).await;
     let (mut subscriber, mut device) = (broker.subscriber("in").await, broker.client("device").await);
     let packet = |number: u32| PublishOut::new("in", number.to_string().as_bytes(), 0, 0).encode(Version::V5);
     device.send(&(0..20).flat_map(packet).collect::<Vec<_>>()).await;
@@ -116,11 +117,11 @@ async fn packets_after_expensive_ones_wait_but_arrive() {
 }
 
 #[tokio::test]
-async fn events_have_the_fields_of_emqx_and_keep_their_order() {
+async fn events_have_emqx_fields_and_order() {
     let rule = r#"[rules.events]
         sql = '''SELECT event + ' ' + coalesce(reason, topic, keepalive) + ' ' + proto_ver AS line FROM "$events/#" WHERE clientid = 'a' '''
         actions = [{ function = "republish", args = { topic = "seen", payload = "${line}" } }]"#;
-    let broker = Configured::with(rule).await;
+    let broker = ConfiguredNode::start(rule).await;
     let mut subscriber = broker.subscriber("seen").await;
     let mut first = Raw::connect(broker.node.mqtt(), &Connect::v5("a").keep_alive(70).persistent()).await;
     first.subscribe("x/#", 1).await;
@@ -145,8 +146,8 @@ async fn events_have_the_fields_of_emqx_and_keep_their_order() {
 
 #[tokio::test]
 async fn section_cannot_hide_a_stored_rule() {
-    let broker = Configured::with("").await;
+    let broker = ConfiguredNode::start("").await;
     broker.node.ctl().run(&["rules", "add", "copy", "--sql", "SELECT * FROM \"in\"", "--timeout", "30s"]).await.ok();
-    let refused = broker.reload(&republishing("copy", "in", "out")).await;
+    let refused = broker.reload(&republish_rule("copy", "in", "out")).await;
     assert!(refused.code != 0 && format!("{refused:?}").contains("[rules.copy] would hide it"), "{refused:?}");
 }

@@ -10,24 +10,26 @@ use tests::packet::Connect;
 use tests::raw::Raw;
 
 /// A node whose configuration file a test changes.
-struct Configured {
+struct ConfiguredNode {
     node: Node,
     directory: tempfile::TempDir,
 }
 
-impl Configured {
+impl ConfiguredNode {
     /// The node starts without these sections, and gets them by a reload.
-    async fn with(sections: &str) -> Self {
+    async fn start(sections: &str) -> Self {
         let directory = tempfile::tempdir().unwrap();
         let file = directory.path().join("brokerd.toml");
         std::fs::write(&file, "").unwrap();
-        let configured =
-            Self { node: Node::start(NodeOptions { file: Some(file), ..NodeOptions::alone("n1") }).await, directory };
+        let configured = Self {
+            node: Node::start(NodeOptions { config_file: Some(file), ..NodeOptions::single("n1") }).await,
+            directory,
+        };
         configured.reload(sections).await.ok();
         configured
     }
 
-    async fn reload(&self, sections: &str) -> tests::ctl::Answer {
+    async fn reload(&self, sections: &str) -> tests::ctl::CtlOutput {
         std::fs::write(self.directory.path().join("brokerd.toml"), sections).unwrap();
         self.node.ctl().run(&["conf", "reload"]).await
     }
@@ -43,7 +45,7 @@ impl Configured {
     }
 }
 
-fn republishing(name: &str, from: &str, topic: &str) -> String {
+fn republish_rule(name: &str, from: &str, topic: &str) -> String {
     format!(
         "[rules.{name}]\nsql = 'SELECT * FROM \"{from}\"'\nactions = [{{ function = 'republish', args = {{ topic = '{topic}' }} }}]\n"
     )

@@ -3,13 +3,13 @@
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-use tests::wait::{SOON, eventually};
+use tests::wait::{MAX_WAIT, eventually};
 use tests::webhook::Recorder;
 
 use super::*;
 
-async fn with_webhook(server: &Recorder, keys: &str) -> Configured {
-    Configured::with(&format!("[bridges.out]\naddress = 'http://{}/in?token=1'\n{keys}", server.address())).await
+async fn with_webhook(server: &Recorder, keys: &str) -> ConfiguredNode {
+    ConfiguredNode::start(&format!("[bridges.out]\naddress = 'http://{}/in?token=1'\n{keys}", server.address())).await
 }
 
 #[tokio::test]
@@ -64,7 +64,7 @@ async fn single_messages_of_a_publisher_keep_their_order() {
         assert!(number <= *next, "{device} {number} has overtaken {next}");
         *next = (*next).max(number + 1);
     }
-    eventually(SOON * 3, "the refused message is a dead letter", async || {
+    eventually(MAX_WAIT * 3, "the refused message is a dead letter", async || {
         let rejected = broker.node.ctl().run(&["bridges", "rejected", "out"]).await.ok().to_string();
         if rejected.contains("t/bad") { Ok(()) } else { Err(rejected) }
     })

@@ -63,7 +63,7 @@ fn resident(node: &Node) -> usize {
 }
 
 #[tokio::test]
-async fn an_idle_connection_holds_no_buffers_whatever_carries_it() {
+async fn idle_connections_hold_no_buffers() {
     let directory = tempfile::tempdir().unwrap();
     let made = rcgen::generate_simple_self_signed(vec!["localhost".to_owned()]).unwrap();
     std::fs::write(directory.path().join("server.pem"), made.cert.pem()).unwrap();
@@ -75,7 +75,7 @@ async fn an_idle_connection_holds_no_buffers_whatever_carries_it() {
         ("tls", Some(&rustls::version::TLS13), 9_000),
         ("wss", Some(&rustls::version::TLS13), 9_500),
     ] {
-        let mut options = NodeOptions::alone("n1").set("node.workers", "2");
+        let mut options = NodeOptions::single("n1").set("node.workers", "2");
         options = options.set(&format!("listeners.{kind}.idle.bind"), "127.0.0.1:0");
         if tls.is_some() {
             for (key, file) in [("certificate", "server.pem"), ("key", "server.key")] {

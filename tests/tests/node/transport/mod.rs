@@ -10,19 +10,19 @@ use tests::mosquitto::{self, Subscriber};
 use tests::node::{Node, NodeOptions};
 use tests::packet::{Connect, Version};
 use tests::raw::Raw;
-use tests::wait::{SOON, eventually};
-use tests::{ctl::Answer, paho};
+use tests::wait::{MAX_WAIT, eventually};
+use tests::{ctl::CtlOutput, paho};
 use tokio::io::AsyncWriteExt;
 
-fn issue(directory: &Path) {
+fn write_certificate(directory: &Path) {
     let made = rcgen::generate_simple_self_signed(vec!["127.0.0.1".to_owned()]).unwrap();
     std::fs::write(directory.join("server.pem"), made.cert.pem()).unwrap();
     std::fs::write(directory.join("server.key"), made.signing_key.serialize_pem()).unwrap();
 }
 
 async fn node(directory: &Path) -> Node {
-    issue(directory);
-    let mut options = NodeOptions::alone("n1").set("listeners.ws.default.bind", "127.0.0.1:0");
+    write_certificate(directory);
+    let mut options = NodeOptions::single("n1").set("listeners.ws.default.bind", "127.0.0.1:0");
     for kind in ["tls", "wss"] {
         let key = |key: &str| format!("listeners.{kind}.default.{key}");
         let file = |name: &str| directory.join(name).display().to_string();
@@ -65,12 +65,12 @@ async fn paho_works_over_websocket_plain_and_secure() {
     paho::run("websocket.py", &[&ws, &wss, &ca]).await;
 }
 
-async fn row(node: &Node, id: &str) -> serde_json::Value {
+async fn listener_row(node: &Node, id: &str) -> serde_json::Value {
     let listeners = node.ctl().run(&["listeners"]).await.ok();
     listeners.as_array().unwrap().iter().find(|row| row["id"] == id).unwrap().clone()
 }
 
-fn says(answer: &Answer, code: i32, text: &str) {
+fn assert_output(answer: &CtlOutput, code: i32, text: &str) {
     assert_eq!(answer.code, code, "{answer:?}");
     assert!(format!("{}{}", answer.stdout, answer.stderr).contains(text), "not `{text}`: {answer:?}");
 }
@@ -81,20 +81,20 @@ async fn brokerctl_controls_listeners() {
     let node = node(directory.path()).await;
     let order = async |verb: &str, id: &str| node.ctl().table(&["listeners", verb, id]).await;
     let mut client = Raw::connect(node.mqtt(), &Connect::new(Version::V5, "stays")).await;
-    says(&order("drain", "tcp:default").await, 0, "Drained tcp:default listener successfully.");
-    let drained = row(&node, "tcp:default").await;
+    assert_output(&order("drain", "tcp:default").await, 0, "Drained tcp:default listener successfully.");
+    let drained = listener_row(&node, "tcp:default").await;
     assert_eq!((&drained["state"], &drained["running"]), (&"drained".into(), &false.into()));
     assert_eq!(drained["current_conn"], 1);
-    client.fence().await;
-    says(&order("start", "tcp:default").await, 0, "Started tcp:default listener successfully.");
-    says(&order("start", "tcp:default").await, 1, "Failed to start tcp:default listener: already_started");
-    says(&order("stop", "tcp:default").await, 0, "Stop tcp:default listener successfully.");
+    client.ping().await;
+    assert_output(&order("start", "tcp:default").await, 0, "Started tcp:default listener successfully.");
+    assert_output(&order("start", "tcp:default").await, 1, "Failed to start tcp:default listener: already_started");
+    assert_output(&order("stop", "tcp:default").await, 0, "Stop tcp:default listener successfully.");
     assert_eq!(client.expect_close().await, Some(0x8b));
-    assert_eq!(row(&node, "tcp:default").await["state"], "stopped");
-    says(&order("restart", "ssl:default").await, 0, "Restarted tls:default listener successfully.");
-    says(&order("restart", "tcp:default").await, 0, "Restarted tcp:default listener successfully.");
+    assert_eq!(listener_row(&node, "tcp:default").await["state"], "stopped");
+    assert_output(&order("restart", "ssl:default").await, 0, "Restarted tls:default listener successfully.");
+    assert_output(&order("restart", "tcp:default").await, 0, "Restarted tcp:default listener successfully.");
     Raw::connect(node.mqtt(), &Connect::new(Version::V311, "back")).await;
-    says(&order("stop", "tcp:nowhere").await, 4, "Invalid listener: tcp:nowhere");
+    assert_output(&order("stop", "tcp:nowhere").await, 4, "Invalid listener: tcp:nowhere");
 }
 
 #[tokio::test]
@@ -104,20 +104,20 @@ async fn certificate_reload_is_all_or_nothing() {
     let ca = directory.path().join("server.pem").display().to_string();
     let broker = address(&node, "tls:default");
     let mut stays = Subscriber::start(broker, &["--cafile", &ca, "-t", "#", "-i", "stays"]).await;
-    issue(directory.path());
+    write_certificate(directory.path());
     let reloaded = node.ctl().run(&["tls", "reload"]).await.ok();
     assert_eq!(reloaded.as_array().map(Vec::len), Some(2), "{reloaded}");
     mosquitto::publish(broker, &["--cafile", &ca, "-t", "new", "-m", "1"]).await;
     std::fs::write(directory.path().join("server.key"), "no key").unwrap();
-    says(
+    assert_output(
         &node.ctl().run(&["tls", "reload"]).await,
         1,
         "n1 keeps the old contents of a file: `listeners.tls.default.key`",
     );
     mosquitto::publish(broker, &["--cafile", &ca, "-t", "kept", "-m", "2"]).await;
-    issue(directory.path());
+    write_certificate(directory.path());
     kill_process(Pid::from_raw(i32::try_from(node.pid()).unwrap()).unwrap(), Signal::HUP).unwrap();
-    eventually(SOON, "the log tells of the reload", async || {
+    eventually(MAX_WAIT, "the log tells of the reload", async || {
         if node.log().contains("reloaded certificates") { Ok(()) } else { Err(node.log()) }
     })
     .await;
@@ -138,15 +138,15 @@ async fn expired_certificate_raises_alarm() {
     std::fs::write(directory.path().join("server.pem"), params.self_signed(&key).unwrap().pem()).unwrap();
     std::fs::write(directory.path().join("server.key"), key.serialize_pem()).unwrap();
     node.ctl().run(&["tls", "reload"]).await.ok();
-    eventually(SOON, "the alarm names the file", async || {
+    eventually(MAX_WAIT, "the alarm names the file", async || {
         let listed = alarms().await;
         let is_named = listed.contains("server.pem") && listed.contains("clients refuse it. Put a new one");
         if is_named { Ok(()) } else { Err(listed) }
     })
     .await;
-    issue(directory.path());
+    write_certificate(directory.path());
     node.ctl().run(&["tls", "reload"]).await.ok();
-    eventually(SOON, "it is over", async || match alarms().await {
+    eventually(MAX_WAIT, "it is over", async || match alarms().await {
         listed if listed.contains("server.pem") => Err(listed),
         _ => Ok(()),
     })
@@ -156,12 +156,12 @@ async fn expired_certificate_raises_alarm() {
 #[tokio::test]
 async fn clients_list_shows_the_address_behind_the_load_balancer() {
     let key = |key: &str| format!("listeners.tcp.default.{key}");
-    let options = NodeOptions::alone("n1").set(&key("proxy_protocol"), "true").set(&key("allow_anonymous"), "true");
+    let options = NodeOptions::single("n1").set(&key("proxy_protocol"), "true").set(&key("allow_anonymous"), "true");
     let node = Node::start(options).await;
     let mut stream = tokio::net::TcpStream::connect(node.mqtt()).await.unwrap();
     let header = b"PROXY TCP4 192.0.2.7 127.0.0.1 49153 1883\r\n";
     stream.write_all(&[&header[..], &Connect::new(Version::V311, "far").encode()].concat()).await.unwrap();
-    let peer = eventually(SOON, "the client is listed", async || {
+    let peer = eventually(MAX_WAIT, "the client is listed", async || {
         let listed = node.ctl().run(&["clients", "list"]).await.json;
         listed[0]["peername"].as_str().map(ToOwned::to_owned).ok_or_else(|| listed.to_string())
     })
@@ -172,12 +172,12 @@ async fn clients_list_shows_the_address_behind_the_load_balancer() {
     let near = own.local_addr().unwrap().to_string();
     let header = b"\r\n\r\n\0\r\nQUIT\n\x20\0\0\0"; // LOCAL
     own.write_all(&[&header[..], &Connect::new(Version::V311, "near").encode()].concat()).await.unwrap();
-    eventually(SOON, "the load balancer itself is listed as who it is", async || {
+    eventually(MAX_WAIT, "the load balancer itself is listed as who it is", async || {
         let listed = node.ctl().run(&["clients", "list"]).await.json.to_string();
         if listed.contains(&near) { Ok(()) } else { Err(listed) }
     })
     .await;
-    assert_eq!(row(&node, "tcp:default").await["proxy_protocol"], true);
+    assert_eq!(listener_row(&node, "tcp:default").await["proxy_protocol"], true);
 }
 
 /// A client whose resolver returns `::1` first may try only that address.
@@ -186,7 +186,7 @@ async fn localhost_is_both_loopback_addresses() {
     if std::net::TcpListener::bind("[::1]:0").is_err() {
         return println!("SKIPPED: the machine has no IPv6");
     }
-    let options = NodeOptions::alone("n1").set("listeners.tcp.local.bind", "localhost:0");
+    let options = NodeOptions::single("n1").set("listeners.tcp.local.bind", "localhost:0");
     let options = options.set("health.listen", "localhost:0").set("http.listen", "localhost:0");
     let node = Node::start(options).await;
     for first in [node.listener("tcp:local"), node.health(), node.http()] {

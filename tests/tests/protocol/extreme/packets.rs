@@ -5,16 +5,16 @@ use tests::packet::{
 };
 use tests::raw::Raw;
 use tests::read::{Packet, Value};
-use tests::wait::{SOON, eventually};
+use tests::wait::{MAX_WAIT, eventually};
 
-use super::{MIB, Measured};
+use super::{MIB, MeasuredNode};
 
 const USER_PROPERTIES: usize = 20_000;
 /// Levels of a topic: one less than fit into a string.
 const LEVELS: usize = 65_535;
 const SUBSCRIPTIONS: usize = 10_000;
 /// Connections that send the same packet.
-const REPEATED: usize = 50;
+const CONNECTIONS: usize = 50;
 
 fn user_properties() -> Vec<u8> {
     (0..USER_PROPERTIES).flat_map(|number| user_property("n", &number.to_string())).collect()
@@ -26,7 +26,7 @@ fn publish_with_user_properties() -> Vec<u8> {
 
 #[tokio::test]
 async fn many_user_properties_exceed_the_quota() {
-    let measured = Measured::start(NodeOptions::alone("n1")).await;
+    let measured = MeasuredNode::start(NodeOptions::single("n1")).await;
     let address = measured.node.mqtt();
     let section = with_length(&user_properties());
     let packets = [
@@ -51,8 +51,8 @@ async fn many_user_properties_exceed_the_quota() {
 
 #[tokio::test]
 async fn many_allowed_user_properties_arrive() {
-    let options = NodeOptions::alone("n1").set("mqtt.max_user_properties", "20000");
-    let measured = Measured::start(options).await;
+    let options = NodeOptions::single("n1").set("mqtt.max_user_properties", "20000");
+    let measured = MeasuredNode::start(options).await;
     let mut subscribers = vec![];
     for number in 0..20 {
         let mut subscriber = Raw::connect(measured.node.mqtt(), &Connect::v5(&format!("s{number}"))).await;
@@ -72,7 +72,7 @@ async fn many_allowed_user_properties_arrive() {
 
 #[tokio::test]
 async fn topic_with_65_535_levels_is_refused() {
-    let measured = Measured::start(NodeOptions::alone("n1")).await;
+    let measured = MeasuredNode::start(NodeOptions::single("n1")).await;
     let address = measured.node.mqtt();
     let deep = "/".repeat(LEVELS - 1);
     let shared = format!("$share/g/{}", "/".repeat(60_000));
@@ -83,7 +83,7 @@ async fn topic_with_65_535_levels_is_refused() {
         (subscribe(Version::V5, 1, &[(&shared, 0)]), 0x8f),
         (unsubscribe(Version::V5, 1, &[&deep]), 0x8f),
     ] {
-        for number in 0..REPEATED {
+        for number in 0..CONNECTIONS {
             let mut client = Raw::connect(address, &Connect::v5(&format!("deep{number}"))).await;
             client.send(&packet).await;
             assert_eq!(client.expect_close().await, Some(reason));
@@ -96,8 +96,8 @@ async fn topic_with_65_535_levels_is_refused() {
 
 #[tokio::test]
 async fn topic_with_65_535_levels_can_be_allowed() {
-    let options = NodeOptions::alone("n1").set("mqtt.max_topic_levels", "65535");
-    let measured = Measured::start(options).await;
+    let options = NodeOptions::single("n1").set("mqtt.max_topic_levels", "65535");
+    let measured = MeasuredNode::start(options).await;
     let deep = "/".repeat(LEVELS - 1);
     // As many wildcards as fit, and a filter that branches off on the way.
     let plus = format!("{}#", "+/".repeat(32_767));
@@ -122,10 +122,10 @@ async fn topic_with_65_535_levels_can_be_allowed() {
 
 #[tokio::test]
 async fn length_of_256_mb_is_refused_by_header() {
-    let measured = Measured::start(NodeOptions::alone("n1")).await;
+    let measured = MeasuredNode::start(NodeOptions::single("n1")).await;
     let claim = [0xff, 0xff, 0xff, 0x7f];
     let mut liars = vec![];
-    for number in 0..REPEATED {
+    for number in 0..CONNECTIONS {
         let mut stranger = Raw::open(measured.node.mqtt(), Version::V5).await;
         stranger.send(&[&[0x10], &claim[..], &string("MQTT")].concat()).await;
         let mut client = Raw::connect(measured.node.mqtt(), &Connect::v5(&format!("liar{number}"))).await;
@@ -153,7 +153,7 @@ async fn subscribe_to_all(client: &mut Raw) -> Vec<u8> {
 
 #[tokio::test]
 async fn ten_thousand_filters_in_one_packet() {
-    let measured = Measured::start(NodeOptions::alone("n1")).await;
+    let measured = MeasuredNode::start(NodeOptions::single("n1")).await;
     let mut client = Raw::connect(measured.node.mqtt(), &Connect::v5("many")).await;
     assert_eq!(subscribe_to_all(&mut client).await, vec![1; SUBSCRIPTIONS]);
     client.publish("many/9999/x", b"found", 1).await;
@@ -167,7 +167,7 @@ async fn ten_thousand_filters_in_one_packet() {
 
 #[tokio::test]
 async fn excess_filters_are_refused_individually() {
-    let measured = Measured::start(NodeOptions::alone("n1").set("mqtt.max_subscriptions", "100")).await;
+    let measured = MeasuredNode::start(NodeOptions::single("n1").set("mqtt.max_subscriptions", "100")).await;
     let mut client = Raw::connect(measured.node.mqtt(), &Connect::v5("many")).await;
     let codes = subscribe_to_all(&mut client).await;
     assert_eq!((codes.len(), &codes[..100]), (SUBSCRIPTIONS, &[1; 100][..]));
@@ -181,8 +181,8 @@ async fn excess_filters_are_refused_individually() {
 
 #[tokio::test]
 async fn client_that_never_reads_costs_only_its_queue() {
-    let options = NodeOptions::alone("n1").set("persistence.queue_bytes", "1MiB");
-    let measured = Measured::start(options).await;
+    let options = NodeOptions::single("n1").set("persistence.queue_bytes", "1MiB");
+    let measured = MeasuredNode::start(options).await;
     let mut deaf = vec![];
     for number in 0..4 {
         let mut client = Raw::connect(measured.node.mqtt(), &Connect::v5(&format!("deaf{number}"))).await;
@@ -194,8 +194,8 @@ async fn client_that_never_reads_costs_only_its_queue() {
     for _ in 0..1000 {
         publisher.send(&packet).await;
     }
-    publisher.fence().await;
-    eventually(SOON, "what does not fit is dropped", async || {
+    publisher.ping().await;
+    eventually(MAX_WAIT, "what does not fit is dropped", async || {
         let dropped = metric(&measured.node, "delivery.dropped.queue_full").await;
         if dropped > 3000 { Ok(()) } else { Err(format!("{dropped} of 4000")) }
     })

@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 use std::net::Ipv6Addr;
 use std::path::Path;
 
-use super::super::report::{Place, Remark, Report};
-use super::super::toml_text::{commented_out, path, toml_list, toml_string};
+use super::super::report::{Location, Remark, Report};
+use super::super::toml_text::{commented_out, toml_list, toml_path, toml_string};
 use super::tls::Tls;
 use super::topics::Topic;
 use crate::failure::Failure;
@@ -19,14 +19,14 @@ pub(crate) struct Bridge {
     pub(super) name: String,
     /// The name in mosquitto.
     pub(super) connection: String,
-    pub(super) place: Place,
+    pub(super) place: Location,
     /// `HOST:PORT`
     pub(super) addresses: Vec<String>,
     pub(super) topics: Vec<Topic>,
     pub(super) is_v5: bool,
     pub(super) client_id: Option<String>,
     pub(super) username: Option<String>,
-    pub(super) password: Option<(String, Place)>,
+    pub(super) password: Option<(String, Location)>,
     pub(super) tls: Tls,
     pub(super) notifications: Notifications,
     /// Further keys, with their values in TOML.
@@ -44,7 +44,7 @@ pub(super) struct Notifications {
 
 impl Bridge {
     pub(super) fn disable(&mut self, remark: Remark, report: &mut Report) {
-        report.lose(&remark.place, format!("{}. The bridge is commented out", remark.reason));
+        report.warn(&remark.place, format!("{}. The bridge is commented out", remark.reason));
         self.disabled.push(remark);
     }
 
@@ -87,19 +87,19 @@ impl Bridge {
         let not_local = "`connection`: brokerd does not publish the bridge's state to its own clients. `brokerctl \
                          bridges list` and the metrics show it";
         if *is_local_only {
-            report.lose(&self.place, not_local);
+            report.warn(&self.place, not_local);
         } else if mqtt::topic::valid_name(&topic) {
             self.keys.insert("state_topic", toml_string(&topic));
             report.note(&self.place, not_local);
         } else {
-            report.lose(&self.place, "`connection`: the notification topic is not valid: set `state_topic`");
+            report.warn(&self.place, "`connection`: the notification topic is not valid: set `state_topic`");
         }
     }
 
     /// Whether `other` fetches what this bridge sends. Only MQTT 5 lets brokerd detect such loops.
-    pub(super) fn returns_to(&self, other: &Self) -> bool {
+    pub(super) fn loops_with(&self, other: &Self) -> bool {
         let is_same_login = self.urls() == other.urls() && self.username == other.username;
-        let is_fetched = |sent: &Topic| other.topics.iter().any(|fetched| sent.returns_by(fetched));
+        let is_fetched = |sent: &Topic| other.topics.iter().any(|fetched| sent.loops_with(fetched));
         is_same_login && !(self.is_v5 && other.is_v5) && self.topics.iter().any(is_fetched)
     }
 
@@ -126,7 +126,7 @@ impl Bridge {
         keys.extend(self.client_id.as_deref().map(|id| ("remote_clientid", toml_string(id))));
         keys.extend(self.username.as_deref().map(|name| ("remote_username", toml_string(name))));
         if let Some((file, _)) = self.password_file() {
-            keys.push(("remote_password_file", path(&dir.join(file))?));
+            keys.push(("remote_password_file", toml_path(&dir.join(file))?));
         }
         keys.extend(self.tls.keys()?);
         keys.extend(self.keys.clone());
@@ -140,7 +140,7 @@ impl Bridge {
 }
 
 /// Returns `HOST:PORT`. In mosquitto, the last colon begins the port, which is 1883 by default even with TLS.
-pub(crate) fn address(word: &str) -> Option<String> {
+pub(crate) fn parse_address(word: &str) -> Option<String> {
     let (host, port) = word.rsplit_once(':').unwrap_or((word, "1883"));
     let port: u16 = port.parse().ok().filter(|port| *port > 0)?;
     if let Ok(ip) = host.trim_matches(['[', ']']).parse::<Ipv6Addr>() {
@@ -153,9 +153,9 @@ pub(crate) fn address(word: &str) -> Option<String> {
 #[test]
 fn addresses_have_explicit_ports() {
     for (word, expected) in [("hub", "hub:1883"), ("hub:8883", "hub:8883"), ("::1:1884", "[::1]:1884")] {
-        assert_eq!(address(word).as_deref(), Some(expected));
+        assert_eq!(parse_address(word).as_deref(), Some(expected));
     }
     for word in ["hub:0", ":1883", "mqtt://hub", "ann@hub:1883"] {
-        assert_eq!(address(word), None, "{word}");
+        assert_eq!(parse_address(word), None, "{word}");
     }
 }

@@ -9,7 +9,7 @@ mod topics;
 
 use std::collections::HashMap;
 
-pub(super) use self::bridge::{Bridge, MAX_ADDRESSES, address};
+pub(super) use self::bridge::{Bridge, MAX_ADDRESSES, parse_address};
 pub(super) use self::tls::SYSTEM_CA_FILE;
 use super::lines::Line;
 use super::paths::Paths;
@@ -40,7 +40,7 @@ impl Bridges {
         match effect {
             Effect::Same => {}
             Effect::Note(why) => report.note(&line.place, named(why)),
-            Effect::Lost(why) => report.lose(&line.place, named(why)),
+            Effect::Lost(why) => report.warn(&line.place, named(why)),
             Effect::Closes(why) => bridge.disable(Remark::at(&line.place, named(why)), report),
         }
         true
@@ -70,7 +70,7 @@ impl Bridges {
             let enabled = || done.iter().filter(|other| other.disabled.is_empty());
             if enabled().count() == MAX_BRIDGES {
                 bridge.disable_section(&format!("brokerd allows {MAX_BRIDGES} bridges"), report);
-            } else if enabled().any(|other| other.returns_to(&bridge) || bridge.returns_to(other)) {
+            } else if enabled().any(|other| other.loops_with(&bridge) || bridge.loops_with(other)) {
                 let why = "messages would circle between this bridge and an earlier one to the same broker: write \
                            one bridge with a `both` line";
                 bridge.disable_section(why, report);

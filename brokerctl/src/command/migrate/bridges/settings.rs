@@ -4,12 +4,12 @@ use super::super::global::boolean;
 use super::super::lines::Line;
 use super::super::paths::Paths;
 use super::super::report::Effect;
-use super::bridge::{Bridge, address};
-use super::tls::switch;
+use super::bridge::{Bridge, parse_address};
+use super::tls::with_bool;
 use super::topics::Topic;
 
 /// Stores a value that takes the rest of its line.
-fn text(line: &Line, into: &mut Option<String>) -> Effect {
+fn store_text(line: &Line, into: &mut Option<String>) -> Effect {
     if !(1..=65_535).contains(&line.value.len()) || line.value.contains('\0') {
         return Effect::Closes("the value is empty or not valid in MQTT".into());
     }
@@ -17,7 +17,7 @@ fn text(line: &Line, into: &mut Option<String>) -> Effect {
     Effect::Same
 }
 
-fn store(into: &mut bool, value: bool) -> Effect {
+fn store_flag(into: &mut bool, value: bool) -> Effect {
     *into = value;
     Effect::Same
 }
@@ -34,8 +34,8 @@ impl Bridge {
                 }
                 None => Effect::Lost("brokerd does not accept this line, so its topics are not bridged".into()),
             },
-            "remote_clientid" | "clientid" => text(line, &mut self.client_id),
-            "remote_username" | "username" => text(line, &mut self.username),
+            "remote_clientid" | "clientid" => store_text(line, &mut self.client_id),
+            "remote_username" | "username" => store_text(line, &mut self.username),
             "remote_password" | "password" => self.set_password(line),
             "bridge_protocol_version" => self.set_protocol(line.word()),
             "cleansession" => match self.set_flag("clean_session", line) {
@@ -53,16 +53,16 @@ impl Bridge {
             "bridge_outgoing_retain" => self.set_flag("outgoing_retain", line),
             "keepalive_interval" => self.set_keepalive(line.word()),
             "bridge_max_packet_size" => self.set_max_packet_size(line.word()),
-            "notifications" => switch(line, |is_on| store(&mut self.notifications.is_off, !is_on)),
-            "notifications_local_only" => switch(line, |is_on| store(&mut self.notifications.is_local_only, is_on)),
-            "notification_topic" => text(line, &mut self.notifications.topic),
-            _ => return self.tls.apply(line, paths).or_else(|| without_counterpart(line)),
+            "notifications" => with_bool(line, |is_on| store_flag(&mut self.notifications.is_off, !is_on)),
+            "notifications_local_only" => with_bool(line, |is_on| store_flag(&mut self.notifications.is_local_only, is_on)),
+            "notification_topic" => store_text(line, &mut self.notifications.topic),
+            _ => return self.tls.apply(line, paths).or_else(|| unsupported_setting(line)),
         })
     }
 
     fn set_addresses(&mut self, line: &Line) -> Effect {
         let words = line.value.split_whitespace().take_while(|word| !word.starts_with('#'));
-        let Some(addresses) = words.map(address).collect() else {
+        let Some(addresses) = words.map(parse_address).collect() else {
             return Effect::Closes("expected HOST or HOST:PORT".into());
         };
         self.addresses = addresses;
@@ -92,7 +92,7 @@ impl Bridge {
     }
 
     fn set_flag(&mut self, key: &'static str, line: &Line) -> Effect {
-        switch(line, |is_on| {
+        with_bool(line, |is_on| {
             self.keys.insert(key, is_on.to_string());
             Effect::Same
         })
@@ -115,9 +115,9 @@ impl Bridge {
     }
 }
 
-fn without_counterpart(line: &Line) -> Option<Effect> {
+fn unsupported_setting(line: &Line) -> Option<Effect> {
     let (note, lost) = (|why: &str| Effect::Note(why.into()), |why: &str| Effect::Lost(why.into()));
-    let if_on = |effect| switch(line, |is_on| if is_on { effect } else { Effect::Same });
+    let if_on = |effect| with_bool(line, |is_on| if is_on { effect } else { Effect::Same });
     Some(match &*line.name {
         "start_type" if line.word() == "automatic" => Effect::Same,
         "start_type" => lost("the bridge stays connected, and always reconnects"),

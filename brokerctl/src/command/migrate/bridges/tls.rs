@@ -5,10 +5,10 @@ use std::path::Path;
 use files::pem;
 
 use super::super::global::boolean;
-use super::super::lines::{Line, Named};
+use super::super::lines::{FileRef, Line};
 use super::super::paths::Paths;
-use super::super::report::{Effect, Place, Remark, Report};
-use super::super::toml_text::{path, toml_list};
+use super::super::report::{Effect, Location, Remark, Report};
+use super::super::toml_text::{toml_list, toml_path};
 use crate::failure::Failure;
 
 /// The directory of the system's CAs, and brokerd's default file with the same certificates.
@@ -17,14 +17,14 @@ pub(crate) const SYSTEM_CA_FILE: &str = "/etc/ssl/certs/ca-certificates.crt";
 
 #[derive(Default)]
 pub(super) struct Tls {
-    ca_file: Option<Named>,
+    ca_file: Option<FileRef>,
     /// The line that trusts the system's CAs.
-    system_ca: Option<Place>,
+    system_ca: Option<Location>,
     /// The line with another `bridge_capath`.
-    ca_dir: Option<Place>,
+    ca_dir: Option<Location>,
     has_psk: bool,
-    certificate: Option<Named>,
-    key: Option<Named>,
+    certificate: Option<FileRef>,
+    key: Option<FileRef>,
     alpn: Option<String>,
 }
 
@@ -32,17 +32,17 @@ impl Tls {
     /// `None` if the setting is not about TLS.
     pub(super) fn apply(&mut self, line: &Line, paths: &Paths) -> Option<Effect> {
         let closes = |why: &str| Effect::Closes(why.into());
-        let if_on = |effect| switch(line, |is_on| if is_on { effect } else { Effect::Same });
+        let if_on = |effect| with_bool(line, |is_on| if is_on { effect } else { Effect::Same });
         match &*line.name {
-            "bridge_cafile" => self.ca_file = Some(Named::of(line, paths)),
-            "bridge_certfile" => self.certificate = Some(Named::of(line, paths)),
-            "bridge_keyfile" => self.key = Some(Named::of(line, paths)),
+            "bridge_cafile" => self.ca_file = Some(FileRef::new(line, paths)),
+            "bridge_certfile" => self.certificate = Some(FileRef::new(line, paths)),
+            "bridge_keyfile" => self.key = Some(FileRef::new(line, paths)),
             "bridge_capath" if Path::new(&line.value) == Path::new(SYSTEM_CA_DIR) => {
                 self.system_ca = Some(line.place.clone());
             }
             "bridge_capath" => self.ca_dir = Some(line.place.clone()),
             "bridge_tls_use_os_certs" => {
-                return Some(switch(line, |is_on| {
+                return Some(with_bool(line, |is_on| {
                     self.system_ca = is_on.then(|| line.place.clone()).or(self.system_ca.take());
                     Effect::Same
                 }));
@@ -76,7 +76,7 @@ impl Tls {
     }
 
     /// Reads the files, as brokerd does at its start. `section` is the `connection` line.
-    pub(super) fn check(&self, section: &Place, report: &mut Report) -> Result<(), Remark> {
+    pub(super) fn check(&self, section: &Location, report: &mut Report) -> Result<(), Remark> {
         if !self.is_on() {
             if self.certificate.is_some() || self.key.is_some() || self.alpn.is_some() {
                 report.note(section, "`connection`: without a CA, the bridge has no TLS, as in mosquitto");
@@ -100,7 +100,7 @@ impl Tls {
         let one_file = "brokerd reads the CAs from one file: put all of them into it, and set `tls_ca`";
         match (&self.ca_file, &self.ca_dir, &self.system_ca) {
             (Some(file), dir, system) => {
-                dir.iter().chain(system).for_each(|place| report.lose(place, one_file));
+                dir.iter().chain(system).for_each(|place| report.warn(place, one_file));
                 pem::certificates(&file.path).map(drop).map_err(unusable(file, "bridge_cafile"))
             }
             (None, Some(dir), _) => Err(Remark::at(dir, format!("`bridge_capath`: {one_file}"))),
@@ -119,7 +119,7 @@ impl Tls {
         }
         for (key, file) in [("tls_ca", &self.ca_file), ("tls_certificate", &self.certificate), ("tls_key", &self.key)] {
             if let Some(file) = file {
-                keys.push((key, path(&file.path)?));
+                keys.push((key, toml_path(&file.path)?));
             }
         }
         keys.extend(self.alpn.as_ref().map(|name| ("tls_alpn", toml_list(&[name]))));
@@ -127,11 +127,11 @@ impl Tls {
     }
 }
 
-fn unusable(file: &Named, setting: &str) -> impl FnOnce(String) -> Remark {
+fn unusable(file: &FileRef, setting: &str) -> impl FnOnce(String) -> Remark {
     move |why| Remark::at(&file.place, format!("`{setting}`: the file {why}"))
 }
 
 /// Applies a setting that is true or false.
-pub(super) fn switch(line: &Line, apply: impl FnOnce(bool) -> Effect) -> Effect {
+pub(super) fn with_bool(line: &Line, apply: impl FnOnce(bool) -> Effect) -> Effect {
     boolean(line.word()).map_or_else(|| Effect::Closes("is neither true nor false".into()), apply)
 }

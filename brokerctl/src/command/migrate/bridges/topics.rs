@@ -39,7 +39,7 @@ impl Topic {
     }
 
     /// Whether `fetching` brings back the messages that this line sends. brokerd refuses such a pair of bridges.
-    pub(super) fn returns_by(&self, fetching: &Self) -> bool {
+    pub(super) fn loops_with(&self, fetching: &Self) -> bool {
         let (sent, fetched) = (&self.parsed, &fetching.parsed);
         let nest = |one: &str, other: &str| covers(one, other) || covers(other, one);
         let is_same = nest(&sent.there.filter, &fetched.there.filter) && nest(&sent.here.filter, &fetched.here.filter);

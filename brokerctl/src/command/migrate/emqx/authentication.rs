@@ -34,19 +34,19 @@ impl Authentication {
         let has_user_names = node.choice("user_id_type", &["username", "clientid"]) != Some("clientid");
         self.add("identities", has_user_names);
         self.import = Some(Import { place: node.place.clone(), file: None });
-        report.lose(&node.place, advice(node, has_user_names, context.is_hardened));
+        report.warn(&node.place, import_hint(node, has_user_names, context.is_hardened));
         node.choice("precondition", &[""]);
         // These only decide how users get into the database.
         ["autogenerate_password", "bootstrap_file", "bootstrap_type"].iter().for_each(|key| node.ignore(key));
-        self.closed.extend(leftovers::judge(node, &["authentication", "*"], report));
+        self.closed.extend(leftovers::check(node, &["authentication", "*"], report));
     }
 
     /// Skipping a later authenticator only refuses more clients. Skipping the first closes the listeners.
-    fn leave_out(&mut self, node: &Node, why: &str, report: &mut Report) {
+    fn skip(&mut self, node: &Node, why: &str, report: &mut Report) {
         if self.sources.is_empty() {
             self.closed.push(Remark::at(&node.place, why));
         } else {
-            report.lose(&node.place, why);
+            report.warn(&node.place, why);
         }
     }
 }
@@ -65,7 +65,7 @@ pub(super) fn read(config: &Node, context: &Context<'_>, report: &mut Report) ->
     let mut has_gap = false;
     for node in active {
         let backend = node.choice("mechanism", &["password_based"]).and_then(|_| node.read("backend", Some));
-        let (kind, is_database) = (backend.and_then(Kind::of), backend == Some("built_in_database"));
+        let (kind, is_database) = (backend.and_then(Kind::parse), backend == Some("built_in_database"));
         let why = match kind {
             _ if has_gap && (kind.is_some() || is_database && found.import.is_none()) => {
                 "this authenticator is left out, because an earlier one is not migrated and could refuse its clients"
@@ -91,7 +91,7 @@ pub(super) fn read(config: &Node, context: &Context<'_>, report: &mut Report) ->
             }
             _ => "this authenticator is not migrated. See `auth.jwt` and `auth.http`".to_owned(),
         };
-        found.leave_out(node, &why, report);
+        found.skip(node, &why, report);
         // SCRAM never checks a password in a CONNECT packet.
         has_gap |= !found.sources.is_empty() && !node.is("mechanism", "scram");
     }
@@ -104,7 +104,7 @@ pub(super) fn read(config: &Node, context: &Context<'_>, report: &mut Report) ->
     found
 }
 
-fn advice(node: &Node, has_user_names: bool, is_hardened: bool) -> String {
+fn import_hint(node: &Node, has_user_names: bool, is_hardened: bool) -> String {
     let by = if has_user_names { "" } else { " --by client-id" };
     let algorithm = match node.get("password_hash_algorithm") {
         Some(algorithm) => hash_option(algorithm),

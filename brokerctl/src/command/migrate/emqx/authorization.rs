@@ -4,13 +4,13 @@ use std::path::Path;
 
 use super::super::global::Global;
 use super::super::lines::read_text;
-use super::super::report::{Place, Remark, Report};
+use super::super::report::{Location, Remark, Report};
 use super::super::section::Section;
 use super::super::toml_text::toml_list;
 use super::backends::{Backend, Kind, Purpose};
 use super::context::{Context, Version};
 use super::node::Node;
-use super::rules::{Rest, Rules};
+use super::rules::{Fallback, Rules};
 use super::sources::resolve;
 use super::values::{clamped_duration, number};
 
@@ -26,7 +26,7 @@ pub(super) struct Authorization {
 }
 
 enum Source<'n> {
-    File(&'n Place, &'n str),
+    File(&'n Location, &'n str),
     Backend(&'n Node, Kind),
     Other(&'n Node),
 }
@@ -36,7 +36,7 @@ struct Chain<'a> {
     config: &'a Node,
     context: &'a Context<'a>,
     /// `--acl`
-    named: Option<&'a Path>,
+    acl_file: Option<&'a Path>,
     has_user_names: bool,
     /// brokerd's names of the sources.
     order: Vec<&'static str>,
@@ -54,33 +54,34 @@ pub(super) fn read(
     report: &mut Report,
 ) -> Authorization {
     let rules = Rules::new(has_user_names, context.is_hardened);
-    let mut chain = Chain { config, context, named, has_user_names, order: Vec::new(), rules, backends: Vec::new() };
+    let mut chain =
+        Chain { config, context, acl_file: named, has_user_names, order: Vec::new(), rules, backends: Vec::new() };
     let mut rest = no_match(config, context);
     for source in sources(config) {
-        let is_unreachable = matches!(rest, Rest::Unreadable(_));
+        let is_unreachable = matches!(rest, Fallback::Unreadable(_));
         match source {
             Source::Backend(node, _) if is_unreachable || chain.rules.denies_everything() => {
                 let why = "this source is left out, because brokerd denies all requests before they reach it";
-                report.lose(&node.place, why);
+                report.warn(&node.place, why);
                 node.consume();
-                rest = if is_unreachable { rest } else { Rest::Denied };
+                rest = if is_unreachable { rest } else { Fallback::Denied };
             }
             Source::Other(node) if is_unreachable => node.consume(),
             _ if is_unreachable => {}
-            source => rest = chain.add(&source, report).map_or_else(Rest::Unreadable, |()| rest),
+            source => rest = chain.add(&source, report).map_or_else(Fallback::Unreadable, |()| rest),
         }
     }
     chain.finish(rest, global, report)
 }
 
-fn no_match(config: &Node, context: &Context<'_>) -> Rest {
+fn no_match(config: &Node, context: &Context<'_>) -> Fallback {
     match config.choice("authorization.no_match", &["allow", "deny"]) {
-        Some("allow") => Rest::Allowed(config.place_of("authorization.no_match").clone()),
-        Some(_) => Rest::Denied,
+        Some("allow") => Fallback::Allowed(config.place_of("authorization.no_match").clone()),
+        Some(_) => Fallback::Denied,
         None => match context.version {
-            Some(Version::Five) => Rest::Allowed(config.place_of("authorization").clone()),
-            Some(Version::Six) => Rest::Denied,
-            None => Rest::Unknown(config.place_of("authorization").clone()),
+            Some(Version::Five) => Fallback::Allowed(config.place_of("authorization").clone()),
+            Some(Version::Six) => Fallback::Denied,
+            None => Fallback::Unknown(config.place_of("authorization").clone()),
         },
     }
 }
@@ -95,7 +96,7 @@ fn sources(config: &Node) -> Vec<Source<'_>> {
         Some(FILE) if node.get("precondition").is_none() || node.choice("precondition", &[""]).is_some() => {
             Source::File(&node.place, node.read("path", Some).unwrap_or(DEFAULT_FILE))
         }
-        name => name.and_then(Kind::of).map_or(Source::Other(node), |kind| Source::Backend(node, kind)),
+        name => name.and_then(Kind::parse).map_or(Source::Other(node), |kind| Source::Backend(node, kind)),
     };
     sources.into_iter().map(source).collect()
 }
@@ -118,8 +119,8 @@ impl Chain<'_> {
         }
     }
 
-    fn add_file(&mut self, place: &Place, path: &str, report: &mut Report) -> Result<(), Remark> {
-        let path = self.named.map_or_else(|| resolve(path, self.context.paths), Path::to_path_buf);
+    fn add_file(&mut self, place: &Location, path: &str, report: &mut Report) -> Result<(), Remark> {
+        let path = self.acl_file.map_or_else(|| resolve(path, self.context.paths), Path::to_path_buf);
         let name = path.display().to_string();
         let unreadable =
             |why| Remark::at(place, format!("`{name}` {why}. brokerd denies everything. Name the file with --acl"));
@@ -137,7 +138,7 @@ impl Chain<'_> {
         Ok(())
     }
 
-    fn finish(self, rest: Rest, global: &mut Global, report: &mut Report) -> Authorization {
+    fn finish(self, rest: Fallback, global: &mut Global, report: &mut Report) -> Authorization {
         let Self { config, order, mut rules, backends, has_user_names, .. } = self;
         if backends.is_empty() {
             rules.finish(rest, report);
@@ -145,7 +146,7 @@ impl Chain<'_> {
         }
         let mut no_match = "\"deny\"";
         let is_file_last = order.last() == Some(&FILE);
-        if !matches!(rest, Rest::Allowed(_)) {
+        if !matches!(rest, Fallback::Allowed(_)) {
             rules.report_denial(rest, report);
         } else if is_file_last && !rules.wide_denials.is_empty() {
             // `no_match = "allow"` would allow the topics that these denials miss.
@@ -156,19 +157,19 @@ impl Chain<'_> {
         for place in rules.wide_denials.iter().filter(|_| !is_file_last) {
             let why = "in brokerd, a wildcard does not match topics that begin with `$`, so the later sources decide \
                        about them. If clients could use `$aws/...`, add `$aws/#` to this rule in the new acl.conf";
-            report.lose(place, why);
+            report.warn(place, why);
         }
         global.set("authz", "sources", toml_list(&order));
         global.set("authz", "no_match", no_match);
         if !has_user_names {
             global.set("authz", "trust_username", true); // without the name, rules that deny something would be missed
         }
-        cache(config, global, report);
+        translate_cache(config, global, report);
         Authorization { rules, has_file: order.contains(&FILE), backends }
     }
 }
 
-fn cache(config: &Node, global: &mut Global, report: &mut Report) {
+fn translate_cache(config: &Node, global: &mut Global, report: &mut Report) {
     let Some(cache) = config.get("authorization.cache") else { return };
     let excludes = cache.get("excludes").filter(|it| it.words().is_none_or(|topics| !topics.is_empty()));
     if cache.is("enable", "false") {
@@ -177,7 +178,7 @@ fn cache(config: &Node, global: &mut Global, report: &mut Report) {
         global.set("authz", "cache_for", "\"0s\"");
         let why =
             "brokerd cannot exclude topics from its cache, so the cache is off and every message waits for a source";
-        report.lose(&excludes.place, format!("`authorization.cache.excludes`: {why}"));
+        report.warn(&excludes.place, format!("`authorization.cache.excludes`: {why}"));
     } else {
         global.set_some("authz", "cache_for", cache.read("ttl", clamped_duration(0..=86_400_000)));
         let size = cache.read("max_size", number(1..=u64::MAX));

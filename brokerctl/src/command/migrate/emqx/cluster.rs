@@ -23,16 +23,16 @@ pub(super) fn read(config: &Node, global: &mut Global, report: &mut Report) -> b
     let mut port = GOSSIP_PORT;
     let joins = section.read(key, |strategy| match strategy {
         "manual" | "singleton" => Some(false),
-        "static" => seeds(section, own, global).map(|own_port| port = own_port).map(|()| true),
+        "static" => set_seeds(section, own, global).map(|own_port| port = own_port).map(|()| true),
         "dns" => {
-            global.set("cluster.dns", "name", toml_string(host(section.get("dns.name")?.text()?)?));
+            global.set("cluster.dns", "name", toml_string(valid_host(section.get("dns.name")?.text()?)?));
             // EMQX's SRV records contain EMQX's port.
             global.set("cluster.dns", "record", "\"a\"");
             global.set("cluster", "discovery", "\"dns\"");
             Some(true)
         }
         "k8s" => {
-            let name = |key, default| host(section.get(key).map_or(Some(default), Node::text)?).map(toml_string);
+            let name = |key, default| valid_host(section.get(key).map_or(Some(default), Node::text)?).map(toml_string);
             let (service, namespace) = (name("k8s.service_name", "emqx")?, name("k8s.namespace", "default")?);
             global.set("cluster.kubernetes", "service", service);
             global.set("cluster.kubernetes", "namespace", namespace);
@@ -56,7 +56,7 @@ pub(super) fn read(config: &Node, global: &mut Global, report: &mut Report) -> b
     let address = own.and_then(|name| name.split_once('@')?.1.parse::<IpAddr>().ok()).filter(|it| !it.is_unspecified());
     global.set_some("cluster", "bind", address.map(|it| toml_string(&SocketAddr::new(it, port).to_string())));
     let bind = if address.is_some() { "" } else { ", and set `cluster.bind` to an address that they can reach" };
-    report.lose(
+    report.warn(
         section.place_of(key),
         format!("all nodes need the same secret: copy the file {SECRET} to the others{bind}"),
     );
@@ -64,7 +64,7 @@ pub(super) fn read(config: &Node, global: &mut Global, report: &mut Report) -> b
 }
 
 /// Sets the seeds, and returns the port of this node. Nodes on the same host get consecutive ports.
-fn seeds(section: &Node, own: Option<&str>, global: &mut Global) -> Option<u16> {
+fn set_seeds(section: &Node, own: Option<&str>, global: &mut Global) -> Option<u16> {
     let mut nodes = section.get("static.seeds").or_else(|| section.get("static.nodes"))?.words()?;
     nodes.sort_unstable();
     nodes.dedup();
@@ -76,7 +76,7 @@ fn seeds(section: &Node, own: Option<&str>, global: &mut Global) -> Option<u16> 
         seeds.push(match name.parse::<IpAddr>() {
             Ok(address) if address.is_unspecified() => return None,
             Ok(address) => SocketAddr::new(address, port).to_string(),
-            Err(_) => format!("{}:{port}", host(name)?),
+            Err(_) => format!("{}:{port}", valid_host(name)?),
         });
         if own == Some(node) {
             own_port = port;
@@ -86,7 +86,7 @@ fn seeds(section: &Node, own: Option<&str>, global: &mut Global) -> Option<u16> 
     Some(own_port)
 }
 
-fn host(text: &str) -> Option<&str> {
+fn valid_host(text: &str) -> Option<&str> {
     let is_host =
         (1..=253).contains(&text.len()) && text.chars().all(|c| c.is_ascii_alphanumeric() || ".-_".contains(c));
     is_host.then_some(text)

@@ -1,6 +1,6 @@
 //! Reads the addresses and credentials of other servers, for bridges and for backends.
 
-use super::super::bridges::address;
+use super::super::bridges::parse_address;
 use super::super::lines::read_text;
 use super::super::paths::Paths;
 use super::node::Node;
@@ -45,7 +45,7 @@ pub(super) fn server(text: &str, usual_port: u16) -> Translated<String> {
         return Err("the address has a user name: move it into `username`, or into an Authorization header".into());
     }
     let has_port = text.contains(':') && !text.ends_with(']');
-    address(&if has_port { text.to_owned() } else { format!("{text}:{usual_port}") })
+    parse_address(&if has_port { text.to_owned() } else { format!("{text}:{usual_port}") })
         .ok_or_else(|| "the address of the server is not valid: write HOST:PORT".into())
 }
 

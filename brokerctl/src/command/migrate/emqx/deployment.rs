@@ -4,8 +4,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
-use super::super::report::{Place, Remark};
-use super::environment::{PREFIX, assignment};
+use super::super::report::{Location, Remark};
+use super::environment::{PREFIX, parse_assignment};
 
 /// Parts of keys and options that name another source of variables.
 const SOURCES: [&str; 4] = ["env_file", "env-file", "envFrom", "EnvironmentFile"];
@@ -19,9 +19,9 @@ struct Parent<'t> {
     has_anchor: bool,
 }
 
-pub(super) fn gaps(text: &str, file: &Path) -> Vec<Remark> {
+pub(super) fn find_gaps(text: &str, file: &Path) -> Vec<Remark> {
     let remark =
-        |line, why: &str| Remark::at(&Place { file: file.display().to_string(), line }, format!("{why}. {REMEDY}"));
+        |line, why: &str| Remark::at(&Location { file: file.display().to_string(), line }, format!("{why}. {REMEDY}"));
     let raw: Vec<&str> = text.lines().collect();
     let (mut parents, mut gaps) = (Vec::<Parent<'_>>::new(), Vec::new());
     // The variables of each service, by the line at which it begins.
@@ -31,10 +31,10 @@ pub(super) fn gaps(text: &str, file: &Path) -> Vec<Remark> {
         let blanks = raw.get(line - 1).map_or(0, |raw| raw.len() - raw.trim_start().len());
         let indent = blanks + usize::from(text.starts_with("- "));
         parents.retain(|parent| parent.indent < indent);
-        let (key, value) = entry(text);
+        let (key, value) = yaml_entry(text);
         let is_below = |key: &str| parents.last().is_some_and(|parent| parent.key == key);
         let service = parents.iter().rfind(|parent| parent.key != "environment").map_or(0, |parent| parent.line);
-        if let Some((name, _)) = assignment(text) {
+        if let Some((name, _)) = parse_assignment(text) {
             services.entry(service).or_default().insert(name);
             let anchors = parents.iter().filter(|parent| parent.has_anchor);
             gaps.extend(anchors.map(|parent| remark(parent.line, "YAML anchors are not followed")));
@@ -58,7 +58,7 @@ pub(super) fn gaps(text: &str, file: &Path) -> Vec<Remark> {
 }
 
 /// The key and the value of a line of YAML, without a comment.
-fn entry(text: &str) -> (&str, &str) {
+fn yaml_entry(text: &str) -> (&str, &str) {
     let text = text.trim_start_matches("- ").split(" #").next().unwrap_or_default();
     let (key, value) = text.split_once(':').unwrap_or((text, ""));
     (key.trim().trim_matches(['"', '\'']), value.trim())

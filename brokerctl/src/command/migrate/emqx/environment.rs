@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::path::Path;
 
-use super::super::report::{Place, Remark};
+use super::super::report::{Location, Remark};
 use super::hocon::Document;
 use super::node::{Node, Value};
 
@@ -16,13 +16,13 @@ const ROOTS: [&str; 7] =
 
 /// Values and their places by name, because EMQX applies variables in alphabetical order.
 #[derive(Debug, Default)]
-pub(super) struct Environment(BTreeMap<String, (String, Place)>);
+pub(super) struct Environment(BTreeMap<String, (String, Location)>);
 
 impl Environment {
-    pub(super) fn of_process() -> Self {
+    pub(super) fn from_process() -> Self {
         let all = std::env::vars_os().filter_map(|(name, value)| {
             let name = name.into_string().ok().filter(|name| name.starts_with(PREFIX))?;
-            let place = Place { file: format!("${name}"), line: 0 };
+            let place = Location { file: format!("${name}"), line: 0 };
             Some((name, (value.to_string_lossy().into_owned(), place)))
         });
         Self(all.collect())
@@ -33,8 +33,8 @@ impl Environment {
     pub(super) fn add(&mut self, text: &str, file: &Path, gaps: &mut Vec<Remark>) -> Result<usize, Remark> {
         let (mut seen, is_compose) = (BTreeMap::new(), text.lines().any(|line| line.starts_with("services:")));
         for (line, text) in files::lines(text).filter(|(_, text)| text.contains(PREFIX)) {
-            let place = Place { file: file.display().to_string(), line };
-            let Some((name, value)) = assignment(text) else {
+            let place = Location { file: file.display().to_string(), line };
+            let Some((name, value)) = parse_assignment(text) else {
                 return Err(Remark::at(&place, "expected `EMQX_NAME=VALUE` or `EMQX_NAME: VALUE`, on one line"));
             };
             // Compose needs `$${username}` to pass a placeholder on to EMQX.
@@ -44,7 +44,7 @@ impl Environment {
             if seen.insert(name.clone(), value.clone()).is_some_and(|before| before != value) {
                 return Err(Remark::at(&place, "this variable has another value above: keep the lines of one node"));
             }
-            let is_other = |(before, at): &(String, Place)| *before != value && at.line > 0;
+            let is_other = |(before, at): &(String, Location)| *before != value && at.line > 0;
             // EMQX's start script reads emqx.env last. The order of other files is unknown.
             if self.0.get(&name).is_some_and(is_other) && !file.ends_with("emqx.env") {
                 gaps.push(Remark::at(&place, "this variable has another value in an earlier file of --env: keep one"));
@@ -55,13 +55,13 @@ impl Environment {
     }
 
     /// The variables as keys of the configuration, such as `mqtt.max_qos_allowed`.
-    pub(super) fn keys(&self) -> impl Iterator<Item = (String, &Place)> {
+    pub(super) fn keys(&self) -> impl Iterator<Item = (String, &Location)> {
         self.0.iter().map(|(name, (_, place))| (keys(name).join("."), place))
     }
 
     /// The settings with their keys. `document` only parses them.
     pub(super) fn settings(&self, document: &mut Document<'_>) -> Vec<(Vec<String>, Node)> {
-        let setting = |(name, (text, place)): (&String, &(String, Place))| {
+        let setting = |(name, (text, place)): (&String, &(String, Location))| {
             // EMQX takes a value that is not HOCON as a text.
             let is_hocon = text.starts_with(['{', '[', '"']) || text == "null";
             let parsed = is_hocon.then(|| document.value(text, place)).flatten();
@@ -83,7 +83,7 @@ fn keys(name: &str) -> Vec<String> {
     name.splitn(MAX_KEYS, "__").filter(|key| !key.is_empty()).map(str::to_owned).collect()
 }
 
-pub(super) fn assignment(line: &str) -> Option<(String, String)> {
+pub(super) fn parse_assignment(line: &str) -> Option<(String, String)> {
     let line =
         ["export ", "- ", "Environment=", "ENV "].iter().find_map(|it| line.strip_prefix(it)).unwrap_or(line).trim();
     let line = if line.starts_with(['"', '\'']) && line.contains('=') { unquoted(line)? } else { line.to_owned() };
@@ -112,7 +112,7 @@ fn unquoted(text: &str) -> Option<String> {
 }
 
 #[test]
-fn notations_of_shells_and_yaml() {
+fn parses_shell_and_yaml_assignments() {
     for line in [
         "EMQX_A__B=[\"x\"]",
         "export EMQX_A__B='[\"x\"]' # why",
@@ -123,9 +123,9 @@ fn notations_of_shells_and_yaml() {
         "\"EMQX_A__B\": '[\"x\"]'",
         "Environment=\"EMQX_A__B=[\\\"x\\\"]\"",
     ] {
-        assert_eq!(assignment(line), Some(("EMQX_A__B".into(), "[\"x\"]".into())), "{line}");
+        assert_eq!(parse_assignment(line), Some(("EMQX_A__B".into(), "[\"x\"]".into())), "{line}");
     }
     for line in ["- name: EMQX_A__B", "EMQX_A__B: |", "EMQX_A:", "EMQX_A__B='[", "EMQX_A__B", "EMQX_A=1 EMQX_B=2"] {
-        assert_eq!(assignment(line), None, "{line}");
+        assert_eq!(parse_assignment(line), None, "{line}");
     }
 }

@@ -1,6 +1,6 @@
 //! EMQX's smaller sections that have a counterpart in brokerd.
 
-use super::super::filter::allowed;
+use super::super::filter::allow_filter;
 use super::super::global::{Global, MAX_COUNT};
 use super::super::report::Report;
 use super::super::toml_text::toml_string;
@@ -43,7 +43,7 @@ fn retainer(config: &Node, global: &mut Global, report: &mut Report) {
     if !config.is("mqtt.retain_available", "false") {
         let why = "brokerd retains nothing, but refuses MQTT 5 messages with the retain flag and QoS 1 or 2. If clients \
                    send them, remove `persistence.max_retained = 0`";
-        report.lose(config.place_of(key), format!("`{key}`: {why}"));
+        report.warn(config.place_of(key), format!("`{key}`: {why}"));
     }
 }
 
@@ -100,7 +100,7 @@ fn flapping(config: &Node, has_users: bool, global: &mut Global, report: &mut Re
     if !has_users {
         let why = "`flapping_detect`: bans need `auth.identities`. With it, brokerd refuses clients that send an unknown \
                    user name. If clients send one, add these users, or remove both settings";
-        report.lose(&active.place, why);
+        report.warn(&active.place, why);
     }
     active.read("enable", boolean);
     if active.children().is_empty() {
@@ -117,7 +117,8 @@ fn auto_subscribe(config: &Node, global: &mut Global, report: &mut Report) {
     let table = |node: &Node| {
         let topic =
             node.get("topic")?.text().filter(|topic| !topic.contains('%') && !topic.starts_with("$exclusive"))?;
-        let topic = allowed(&topic.replace("${clientid}", "%c"), true).filter(|it| mqtt::topic::valid_filter(it))?;
+        let topic =
+            allow_filter(&topic.replace("${clientid}", "%c"), true).filter(|it| mqtt::topic::valid_filter(it))?;
         let option = |key, max| node.get(key).map_or(Some(0), |it| it.text().and_then(number(0..=max)));
         let is_known = node.children().iter().all(|(key, _)| ["topic", "qos", "rh", "rap", "nl"].contains(&&**key));
         is_known.then_some(format!(

@@ -4,7 +4,7 @@ use std::path::{Path, PathBuf};
 
 use super::super::lines::read_text;
 use super::super::paths::Paths;
-use super::super::report::{Place, Remark};
+use super::super::report::{Location, Remark};
 use super::node::{Node, Value};
 
 const MAX_DEPTH: usize = 32;
@@ -27,7 +27,7 @@ pub(super) struct Document<'p> {
 }
 
 impl<'p> Document<'p> {
-    pub(super) fn new(top: &Place, paths: &'p Paths, include_dir: PathBuf) -> Self {
+    pub(super) fn new(top: &Location, paths: &'p Paths, include_dir: PathBuf) -> Self {
         let root = Node::empty(top);
         Self { root, paths, include_dir, includes: 0, copies: 0, substitutions: Vec::new(), missing: Vec::new() }
     }
@@ -37,7 +37,7 @@ impl<'p> Document<'p> {
     }
 
     /// Reads a text that consists of one value.
-    pub(super) fn value(&mut self, text: &str, place: &Place) -> Option<Node> {
+    pub(super) fn value(&mut self, text: &str, place: &Location) -> Option<Node> {
         let mut reader =
             Reader { rest: text, line: place.line, file: Path::new(&place.file), depth: 0, document: self };
         let node = reader.value(false).ok()?;
@@ -48,7 +48,7 @@ impl<'p> Document<'p> {
     /// A substitution got the value that its setting had at that line. EMQX takes the last value.
     pub(super) fn finish(self) -> Result<Node, Remark> {
         for (keys, copy) in &self.substitutions {
-            if !self.lookup(keys).is_some_and(|last| last.has_value_of(copy)) {
+            if !self.lookup(keys).is_some_and(|last| last.same_value_as(copy)) {
                 return Err(Remark::at(&copy.place, "the substituted setting changes later: write the value instead"));
             }
         }
@@ -69,8 +69,8 @@ struct Reader<'t, 'd, 'p> {
 }
 
 impl<'t> Reader<'t, '_, '_> {
-    fn place(&self) -> Place {
-        Place { file: self.file.display().to_string(), line: self.line }
+    fn place(&self) -> Location {
+        Location { file: self.file.display().to_string(), line: self.line }
     }
 
     fn error(&self, why: &str) -> Remark {
@@ -88,7 +88,7 @@ impl<'t> Reader<'t, '_, '_> {
         self.advance(self.rest.find(|c| !fits(c)).unwrap_or(self.rest.len()))
     }
 
-    fn take(&mut self, mark: &str) -> bool {
+    fn eat(&mut self, mark: &str) -> bool {
         let is_there = self.rest.starts_with(mark);
         if is_there {
             self.advance(mark.len());
@@ -110,7 +110,7 @@ impl<'t> Reader<'t, '_, '_> {
     /// Adds the fields of a file to `object`, or else to the root.
     fn file(&mut self, object: Option<&mut Node>) -> Result<(), Remark> {
         self.skip(true);
-        let has_braces = self.take("{");
+        let has_braces = self.eat("{");
         self.fields(has_braces, object)?;
         self.skip(true);
         if self.rest.is_empty() { Ok(()) } else { Err(self.error("unexpected text after the last brace")) }
@@ -119,7 +119,7 @@ impl<'t> Reader<'t, '_, '_> {
     fn fields(&mut self, has_braces: bool, mut object: Option<&mut Node>) -> Result<(), Remark> {
         loop {
             self.skip(true);
-            if has_braces && self.take("}") {
+            if has_braces && self.eat("}") {
                 return Ok(());
             }
             if self.rest.is_empty() {
@@ -128,10 +128,10 @@ impl<'t> Reader<'t, '_, '_> {
             let place = self.place();
             let keys = self.keys()?;
             self.skip(true);
-            if self.take("=") || self.take(":") || self.rest.starts_with('{') {
+            if self.eat("=") || self.eat(":") || self.rest.starts_with('{') {
                 self.skip(true);
                 self.depth += keys.len();
-                let field = Node::new(place.clone(), self.value(false)?.value).below(&keys);
+                let field = Node::new(place.clone(), self.value(false)?.value).nested_under(&keys);
                 self.depth -= keys.len();
                 let merged = object.as_deref_mut().unwrap_or(&mut self.document.root).merge(field);
                 merged.map_err(|why| Remark::at(&place, why))?;
@@ -144,10 +144,10 @@ impl<'t> Reader<'t, '_, '_> {
     }
 
     fn include(&mut self, object: Option<&mut Node>) -> Result<(), Remark> {
-        let is_required = self.take("required(");
+        let is_required = self.eat("required(");
         let is_plain = |c: char| c.is_alphanumeric() || "._-".contains(c);
         let name = if self.rest.starts_with('"') { self.quoted()? } else { self.advance_while(is_plain).to_owned() };
-        if name.is_empty() || is_required != self.take(")") || self.rest.starts_with(['(', '/']) {
+        if name.is_empty() || is_required != self.eat(")") || self.rest.starts_with(['(', '/']) {
             return Err(self.error("expected `include \"FILE\"`"));
         }
         self.document.includes += 1;
@@ -185,7 +185,7 @@ impl<'t> Reader<'t, '_, '_> {
                 return Err(self.error("expected a key"));
             }
             keys.push(key);
-            if !self.take(".") {
+            if !self.eat(".") {
                 return Ok(keys);
             }
         }
@@ -206,14 +206,14 @@ impl<'t> Reader<'t, '_, '_> {
         if self.depth > MAX_DEPTH {
             return Err(self.error("too many levels"));
         }
-        let mut node = self.part()?;
+        let mut node = self.value_part()?;
         loop {
             self.skip(false);
             let is_complete = if is_in_list { node.text().is_none() } else { self.is_at_key() };
             if is_complete || self.rest.is_empty() || self.rest.starts_with(['\n', ',', '}', ']']) {
                 return Ok(node);
             }
-            let part = self.part()?;
+            let part = self.value_part()?;
             match (&mut node.value, part.value) {
                 (Value::Text(text), Value::Text(more)) => *text += &more,
                 (Value::List(items), Value::List(more)) => items.extend(more),
@@ -225,13 +225,13 @@ impl<'t> Reader<'t, '_, '_> {
         }
     }
 
-    fn part(&mut self) -> Result<Node, Remark> {
+    fn value_part(&mut self) -> Result<Node, Remark> {
         let mut node = Node::empty(&self.place());
-        if self.take("{") {
+        if self.eat("{") {
             self.fields(true, Some(&mut node))?;
-        } else if self.take("[") {
+        } else if self.eat("[") {
             node.value = Value::List(self.list()?);
-        } else if self.take("${") {
+        } else if self.eat("${") {
             node.value = self.substitute()?;
         } else if self.rest.starts_with('"') {
             node.value = Value::Text(self.quoted()?);
@@ -258,7 +258,7 @@ impl<'t> Reader<'t, '_, '_> {
         self.depth += 1;
         loop {
             self.skip(true);
-            if self.take("]") {
+            if self.eat("]") {
                 self.depth -= 1;
                 return Ok(items);
             }
@@ -267,9 +267,9 @@ impl<'t> Reader<'t, '_, '_> {
     }
 
     fn substitute(&mut self) -> Result<Value, Remark> {
-        self.take("?");
+        self.eat("?");
         let keys = self.keys()?;
-        let found = if self.take("}") { self.document.lookup(&keys) } else { None };
+        let found = if self.eat("}") { self.document.lookup(&keys) } else { None };
         let why = "the substitution names no setting of an earlier section: write the value instead";
         let copy = Node::new(self.place(), found.ok_or_else(|| self.error(why))?.value.clone());
         self.document.copies += copy.size() + copy.text().map_or(0, str::len) / 64;
@@ -282,7 +282,7 @@ impl<'t> Reader<'t, '_, '_> {
 
     fn quoted(&mut self) -> Result<String, Remark> {
         let open = self.error("a closing quote is missing");
-        if self.take("\"\"\"") {
+        if self.eat("\"\"\"") {
             let end = self.rest.find("\"\"\"").ok_or(open)?;
             let text = self.advance(end);
             // `"""~` begins an indented text, and `~"""` ends it.
@@ -329,7 +329,7 @@ mod tests {
 
     fn parse(files: &[&str]) -> Result<Node, Remark> {
         let paths = Paths::new(Path::new("f"), Mappings::default(), "/opt/emqx/etc");
-        let mut document = Document::new(&Place::default(), &paths, PathBuf::new());
+        let mut document = Document::new(&Location::default(), &paths, PathBuf::new());
         files.iter().try_for_each(|text| document.add(text, Path::new("f")))?;
         document.finish()
     }
@@ -345,7 +345,7 @@ mod tests {
     }
 
     #[test]
-    fn notations_mean_the_same_as_in_emqx() {
+    fn syntax_matches_emqx() {
         for (files, expected) in [
             (&["a.b = 1 // x\na { c: \"//\" } # y"][..], "{a:{b:1 c://}}"),
             (&["a = true// x"], "{a:true}"),

@@ -6,7 +6,7 @@ pub(super) const OPERATION: &[&str] =
     &["api_key", "dashboard", "license", "log", "node", "opentelemetry", "prometheus", "rpc", "sysmon", "telemetry"];
 
 /// Settings that cannot affect access or delivery.
-pub(super) const INERT: &[&str] = &[
+pub(super) const HARMLESS: &[&str] = &[
     "alarm",
     "authentication_settings.builtin_record_count_refresh_interval",
     "authentication_settings.ignore_backend_failures",

@@ -2,7 +2,7 @@
 //! closes its listeners.
 
 use super::super::report::{Remark, Report};
-use super::known::{DEFAULTS, FEATURES, INERT, OPERATION, OPTIONAL, OTHER_LISTENERS, TUNING};
+use super::known::{DEFAULTS, FEATURES, HARMLESS, OPERATION, OPTIONAL, OTHER_LISTENERS, TUNING};
 use super::node::{Node, Value};
 use super::values::is_same;
 
@@ -17,13 +17,13 @@ const TRANSLATED: [&str; 6] = [
 ];
 
 /// Returns the reasons to close the listeners to which this node applies. `path` leads to the node.
-pub(super) fn judge(node: &Node, path: &[&str], report: &mut Report) -> Vec<Remark> {
-    let is = |pattern: &&str| pattern.split('.').count() == path.len() && begins(pattern, path);
+pub(super) fn check(node: &Node, path: &[&str], report: &mut Report) -> Vec<Remark> {
+    let is = |pattern: &&str| pattern.split('.').count() == path.len() && matches_prefix(pattern, path);
     let is_default = |(pattern, defaults): &(&str, &[&str])| is(pattern) && has_value(node, defaults);
     let remark = |why: &str| Remark::at(&node.place, format!("`{}`: {why}", path.join(".")));
     let is_absent = node.is_consumed() || matches!(node.value, Value::Null);
     let is_off = node.is("enable", "false");
-    if is_absent || INERT.iter().any(is) || DEFAULTS.iter().chain(TUNING).any(is_default) {
+    if is_absent || HARMLESS.iter().any(is) || DEFAULTS.iter().chain(TUNING).any(is_default) {
         return Vec::new();
     }
     if OPERATION.iter().any(is) {
@@ -42,7 +42,7 @@ pub(super) fn judge(node: &Node, path: &[&str], report: &mut Report) -> Vec<Rema
     } else {
         let (children, is_section) = (node.children(), is_section(path));
         if node.is_object() && !children.is_empty() || is_section && node.text().is_none() {
-            let below = |(key, child): &(String, &Node)| judge(child, &[path, &[key]].concat(), report);
+            let below = |(key, child): &(String, &Node)| check(child, &[path, &[key]].concat(), report);
             return children.iter().flat_map(below).collect();
         }
         return vec![remark("brokerd does not support this setting, or not with this value")];
@@ -50,15 +50,15 @@ pub(super) fn judge(node: &Node, path: &[&str], report: &mut Report) -> Vec<Rema
     Vec::new()
 }
 
-fn begins(pattern: &str, path: &[&str]) -> bool {
+fn matches_prefix(pattern: &str, path: &[&str]) -> bool {
     pattern.split('.').zip(path).all(|(wanted, key)| wanted == "*" || wanted == *key)
 }
 
 /// Whether known settings are below this path, so that it may be empty.
 fn is_section(path: &[&str]) -> bool {
     let with_defaults = DEFAULTS.iter().chain(TUNING).map(|(pattern, _)| pattern);
-    let mut patterns = with_defaults.chain(INERT).chain(FEATURES).chain(OTHER_LISTENERS).chain(&TRANSLATED);
-    patterns.any(|pattern| pattern.split('.').count() > path.len() && begins(pattern, path))
+    let mut patterns = with_defaults.chain(HARMLESS).chain(FEATURES).chain(OTHER_LISTENERS).chain(&TRANSLATED);
+    patterns.any(|pattern| pattern.split('.').count() > path.len() && matches_prefix(pattern, path))
 }
 
 /// A list is compared as its items joined by commas.
@@ -70,5 +70,5 @@ fn has_value(node: &Node, values: &[&str]) -> bool {
 
 /// Whether EMQX has a section of this name.
 pub(super) fn is_root(name: &str) -> bool {
-    is_section(&[name]) || OPERATION.iter().chain(INERT).chain(OPTIONAL).any(|it| *it == name) || name == "rewrite"
+    is_section(&[name]) || OPERATION.iter().chain(HARMLESS).chain(OPTIONAL).any(|it| *it == name) || name == "rewrite"
 }

@@ -2,7 +2,7 @@
 
 use std::net::{IpAddr, Ipv6Addr};
 
-use super::super::lines::Named;
+use super::super::lines::FileRef;
 use super::super::listener::Listener;
 use super::super::report::Report;
 use super::super::security::Security;
@@ -64,7 +64,7 @@ impl Reader<'_> {
         for at in 1..all.len() {
             let (before, rest) = all.split_at_mut(at);
             let Some((listener, _)) = rest.first_mut() else { continue };
-            if before.iter().any(|(other, _)| other.takes_place_of(listener)) {
+            if before.iter().any(|(other, _)| other.conflicts_with(listener)) {
                 let place = listener.place.clone();
                 listener.close(report, &place, "another listener has this port");
             }
@@ -76,7 +76,7 @@ impl Reader<'_> {
         let is_websocket = kind.starts_with("ws");
         let mut listener =
             Listener { place: node.place.clone(), is_websocket, is_ipv4_only: true, ..Listener::default() };
-        let (address, port) = node.read("bind", bind).unwrap_or((None, port));
+        let (address, port) = node.read("bind", parse_bind).unwrap_or((None, port));
         listener.port = port;
         match address {
             Some(address) => listener.address = Some(address.to_string()),
@@ -93,7 +93,7 @@ impl Reader<'_> {
                 .keys
                 .extend(node.read(from, rate).filter(|rate| *rate > 0).map(|it| (to, it.min(max).to_string())));
         }
-        self.authenticate(&mut listener, node, report);
+        self.set_authentication(&mut listener, node, report);
         if is_websocket {
             websocket(&mut listener, node);
         }
@@ -101,7 +101,7 @@ impl Reader<'_> {
             self.tls(&mut listener, node, report);
         }
         let zone = node.read("zone", Some).unwrap_or("default").to_owned();
-        let unsupported = leftovers::judge(node, &["listeners", kind, name], report);
+        let unsupported = leftovers::check(node, &["listeners", kind, name], report);
         listener.close_for(report, &unsupported);
         (listener, zone)
     }
@@ -120,7 +120,7 @@ impl Reader<'_> {
         }
     }
 
-    fn authenticate(&self, listener: &mut Listener, node: &Node, report: &mut Report) {
+    fn set_authentication(&self, listener: &mut Listener, node: &Node, report: &mut Report) {
         let Authentication { import, sources, backends, closed, .. } = self.authentication;
         let mode = node.choice("enable_authn", &["true", "false", "quick_deny_anonymous"]).unwrap_or("true");
         let has_authenticator = !sources.is_empty() || !closed.is_empty();
@@ -132,11 +132,11 @@ impl Reader<'_> {
         if is_public && !backends.is_empty() {
             let why =
                 "`enable_authn`: EMQX accepts every client here. brokerd asks the authenticators, which may refuse it";
-            report.lose(place, why);
+            report.warn(place, why);
         } else if is_public && !sources.is_empty() {
             let why = "`enable_authn`: EMQX accepts every user name here. brokerd checks the password of a client that \
                        sends one";
-            report.lose(place, why);
+            report.warn(place, why);
         } else if !is_public && has_authenticator {
             listener.close_for(report, closed);
             if mode == "quick_deny_anonymous" && !backends.is_empty() {
@@ -154,7 +154,7 @@ impl Reader<'_> {
         let file = |key: &str, default: &str| {
             let key = format!("ssl_options.{key}");
             let path = resolve(node.read(&key, Some).unwrap_or(default), self.context.paths);
-            Some(Named { path, place: node.place_of(&key).clone() })
+            Some(FileRef { path, place: node.place_of(&key).clone() })
         };
         listener.certificate = file("certfile", "etc/certs/cert.pem");
         listener.key = file("keyfile", "etc/certs/key.pem");
@@ -185,7 +185,7 @@ fn is_dual_stack(address: &str) -> bool {
 }
 
 /// `1883`, `:1883`, `127.0.0.1:1883`, `[::1]:1883` or `::1:1883`
-fn bind(text: &str) -> Option<(Option<IpAddr>, u16)> {
+fn parse_bind(text: &str) -> Option<(Option<IpAddr>, u16)> {
     let (address, port) = text.trim().rsplit_once(':').unwrap_or(("", text.trim()));
     let address = if address.is_empty() { None } else { Some(address.trim_matches(['[', ']']).parse().ok()?) };
     Some((address, port.parse().ok().filter(|port| *port > 0)?))

@@ -20,10 +20,10 @@ mod mqtt;
 mod node;
 mod rules;
 mod sources;
+mod subjects;
 mod term;
 mod tls;
 mod values;
-mod who;
 mod zones;
 
 use std::path::{Path, PathBuf};
@@ -37,7 +37,7 @@ use super::global::Global;
 use super::outcome::Outcome;
 use super::paths::{Mappings, Paths};
 use super::plan::Plan;
-use super::report::{Place, Report};
+use super::report::{Location, Report};
 use super::security::Security;
 use crate::failure::Failure;
 use crate::session::Session;
@@ -100,9 +100,9 @@ impl Emqx {
         let directory = Directory::check(&self.to)?;
         let main = sources::main_file(&self.files);
         let paths = Paths::new(&main, self.mappings, "/opt/emqx/etc");
-        let (top, mut report) = (Place { file: main.display().to_string(), line: 1 }, Report::default());
+        let (top, mut report) = (Location { file: main.display().to_string(), line: 1 }, Report::default());
         let sources =
-            Sources { named: &self.files, variables: &self.env, is_complete: self.complete, paths: &paths, top: &top };
+            Sources { files: &self.files, env_files: &self.env, is_complete: self.complete, paths: &paths, top: &top };
         let Loaded { config, files, gaps } = sources.load(&mut report)?;
         if !config.children().iter().any(|(name, _)| leftovers::is_root(name)) {
             let why = "is not a configuration of EMQX: it has none of its sections";
@@ -141,7 +141,7 @@ fn translate(
     }
     let has_cluster = cluster::read(config, &mut common, &mut report);
     let integration::Integration { sections, closed } = integration::read(config, context.paths, &mut report);
-    let global = zones::settle(config, &mut listeners, &common, authentication.import.is_some(), &mut report);
+    let global = zones::resolve(config, &mut listeners, &common, authentication.import.is_some(), &mut report);
     let mut listeners: Vec<_> = listeners.into_iter().map(|(listener, _)| listener).collect();
     listeners.iter_mut().for_each(|listener| listener.closed.extend(closed.iter().cloned()));
     report.lost.extend(closed);

@@ -42,12 +42,12 @@ pub(super) fn read(config: &Node, global: &mut Global, report: &mut Report) {
     let timeout = config
         .read("mqtt.idle_timeout", |text| duration(100..=3_600_000)(if text == "infinity" { "1h" } else { text }));
     global.set_some("mqtt", "connect_timeout", timeout);
-    packets(config, global);
-    expiry(config, global, report);
-    queues(config, global, report);
+    read_packet_limits(config, global);
+    read_expiry(config, global, report);
+    read_queues(config, global, report);
 }
 
-fn packets(config: &Node, global: &mut Global) {
+fn read_packet_limits(config: &Node, global: &mut Global) {
     let size = |text| bytes(text).filter(|size| (256..=1 << 28).contains(size));
     let packet = config.read("mqtt.max_packet_size", size);
     global.set_some("mqtt", "max_packet_size", packet);
@@ -61,7 +61,7 @@ fn packets(config: &Node, global: &mut Global) {
     config.read("retainer.max_payload_size", |text| bytes(text).filter(|size| *size == 0 || *size >= packet));
 }
 
-fn expiry(config: &Node, global: &mut Global, report: &mut Report) {
+fn read_expiry(config: &Node, global: &mut Global, report: &mut Report) {
     let mut seconds = |key: &str| {
         config.read(key, |text| {
             if text.parse().is_ok_and(|number: u64| number > 0) {
@@ -77,11 +77,11 @@ fn expiry(config: &Node, global: &mut Global, report: &mut Report) {
     // EMQX applies the maximum only to MQTT 5 clients.
     if max.is_some_and(|max| max < usual.unwrap_or(7200)) {
         let why = "`mqtt.max_session_expiry_interval`: in brokerd, this also shortens the sessions of MQTT 3 clients";
-        report.lose(config.place_of("mqtt.max_session_expiry_interval"), why);
+        report.warn(config.place_of("mqtt.max_session_expiry_interval"), why);
     }
 }
 
-fn queues(config: &Node, global: &mut Global, report: &mut Report) {
+fn read_queues(config: &Node, global: &mut Global, report: &mut Report) {
     global.set_some("persistence", "queue_depth", config.read("mqtt.max_mqueue_len", limit(MAX_COUNT)));
     global.set("persistence", "queue_qos0", config.read("mqtt.mqueue_store_qos0", boolean).unwrap_or(true));
     let default = config.choice("mqtt.mqueue_default_priority", &["lowest", "highest"]);

@@ -3,7 +3,7 @@
 use std::cell::Cell;
 use std::collections::BTreeMap;
 
-use super::super::report::Place;
+use super::super::report::Location;
 use super::values::boolean;
 
 const BAD_INDEX: &str = "the list has no element with this number. The first element has the number 1";
@@ -19,22 +19,22 @@ pub(super) enum Value {
 
 #[derive(Clone, Debug)]
 pub(super) struct Node {
-    pub(super) place: Place,
+    pub(super) place: Location,
     pub(super) value: Value,
     is_consumed: Cell<bool>,
 }
 
 impl Node {
-    pub(super) const fn new(place: Place, value: Value) -> Self {
+    pub(super) const fn new(place: Location, value: Value) -> Self {
         Self { place, value, is_consumed: Cell::new(false) }
     }
 
-    pub(super) fn empty(place: &Place) -> Self {
+    pub(super) fn empty(place: &Location) -> Self {
         Self::new(place.clone(), Value::Object(BTreeMap::new()))
     }
 
     /// An object that has this node at the end of the keys.
-    pub(super) fn below(self, keys: &[String]) -> Self {
+    pub(super) fn nested_under(self, keys: &[String]) -> Self {
         keys.iter()
             .rev()
             .fold(self, |node, key| Self::new(node.place.clone(), Value::Object(BTreeMap::from([(key.clone(), node)]))))
@@ -82,7 +82,7 @@ impl Node {
     }
 
     /// The place of a setting, or of this node if the setting is missing.
-    pub(super) fn place_of(&self, path: &str) -> &Place {
+    pub(super) fn place_of(&self, path: &str) -> &Location {
         &self.get(path).unwrap_or(self).place
     }
 
@@ -137,9 +137,9 @@ impl Node {
         1 + self.children().iter().map(|(_, node)| node.size()).sum::<usize>()
     }
 
-    pub(super) fn has_value_of(&self, other: &Self) -> bool {
+    pub(super) fn same_value_as(&self, other: &Self) -> bool {
         let (own, others) = (self.children(), other.children());
-        let is_same = |(a, b): (&(String, &Self), &(String, &Self))| a.0 == b.0 && a.1.has_value_of(b.1);
+        let is_same = |(a, b): (&(String, &Self), &(String, &Self))| a.0 == b.0 && a.1.same_value_as(b.1);
         self.text() == other.text() && own.len() == others.len() && own.iter().zip(&others).all(is_same)
     }
 
@@ -179,7 +179,7 @@ impl Node {
                 fields.entry(key.clone()).or_insert_with(|| Self::empty(&node.place)).put(rest, node)
             }
             Value::List(items) if index(key).is_some() => element(items, key, &node.place)?.put(rest, node),
-            _ => self.put(&[], node.below(keys)),
+            _ => self.put(&[], node.nested_under(keys)),
         }
     }
 }
@@ -193,7 +193,7 @@ fn is_indexed(fields: &BTreeMap<String, Node>) -> bool {
 }
 
 /// The number after the last element appends a new one.
-fn element<'l>(items: &'l mut Vec<Node>, key: &str, place: &Place) -> Result<&'l mut Node, &'static str> {
+fn element<'l>(items: &'l mut Vec<Node>, key: &str, place: &Location) -> Result<&'l mut Node, &'static str> {
     let at = index(key).and_then(|number| number.checked_sub(1)).ok_or(BAD_INDEX)?;
     if at == items.len() {
         items.push(Node::empty(place));

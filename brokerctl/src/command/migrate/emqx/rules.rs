@@ -3,30 +3,30 @@
 
 use std::collections::BTreeSet;
 
-use super::super::filter::{allowed, denied, quoted, system_level};
-use super::super::report::{Place, Remark, Report};
+use super::super::filter::{allow_filter, deny_filter, quoted, system_level};
+use super::super::report::{Location, Remark, Report};
+use super::subjects::{Facts, subjects};
 use super::term::{Term, atom, parse};
-use super::who::{Facts, subjects};
 
-const SYSTEM_TOPICS: &str = "EMQX also allows topics that begin with `$` here. In brokerd, a wildcard does not match them. \
+const SYSTEM_TOPICS_NOTE: &str = "EMQX also allows topics that begin with `$` here. In brokerd, a wildcard does not match them. \
                              If clients use `$aws/...`, add a rule such as `allow all all $aws/#` at this place of the new \
                              acl.conf, and add `$aws/#` to the earlier rules that deny `#`";
 
 /// What happens if no rule matches.
-pub(super) enum Rest {
-    Allowed(Place),
+pub(super) enum Fallback {
+    Allowed(Location),
     Denied,
     /// Neither `no_match` nor the version is known.
-    Unknown(Place),
+    Unknown(Location),
     /// Later rules decide, but they cannot be read.
     Unreadable(Remark),
 }
 
 pub(super) struct Rules {
     facts: Facts,
-    terms: Vec<(Place, Term)>,
+    terms: Vec<(Location, Term)>,
     /// The first levels that begin with `$` and occur in the rules.
-    systems: BTreeSet<String>,
+    dollar_levels: BTreeSet<String>,
     lines: Vec<String>,
     /// Whether a rule denies all publishing, and all subscribing, to everybody. Later rules for that action are left
     /// out: they would have no effect, until somebody deletes the denial.
@@ -35,22 +35,22 @@ pub(super) struct Rules {
     is_decided: [bool; 2],
     /// The rules that deny a filter with a wildcard at its beginning. In brokerd, they miss most topics that begin with
     /// `$`, so they rely on the denial at the end of the file.
-    pub(super) wide_denials: Vec<Place>,
+    pub(super) wide_denials: Vec<Location>,
 }
 
 impl Rules {
     pub(super) fn new(has_user_names: bool, is_hardened: bool) -> Self {
         let (facts, systems) = (Facts { has_user_names, is_hardened }, BTreeSet::from(["$SYS".to_owned()]));
         let (terms, lines, is_closed, is_decided, wide_denials) = Default::default();
-        Self { facts, terms, systems, lines, is_closed, is_decided, wide_denials }
+        Self { facts, terms, dollar_levels: systems, lines, is_closed, is_decided, wide_denials }
     }
 
     pub(super) fn add(&mut self, text: &str, file: &str) -> Result<(), Remark> {
-        let place = |line| Place { file: file.to_owned(), line };
+        let place = |line| Location { file: file.to_owned(), line };
         let why = "this is not a rule of EMQX, so brokerd denies everything";
         for (line, term) in parse(text).map_err(|line| Remark::at(&place(line), why))? {
             let topics = Rule::new(&term).and_then(|rule| rule.topics).unwrap_or_default();
-            self.systems.extend(topics.iter().filter_map(|it| system_level(topic(it)?.0)).map(str::to_owned));
+            self.dollar_levels.extend(topics.iter().filter_map(|it| system_level(topic(it)?.0)).map(str::to_owned));
             self.terms.push((place(line), term));
         }
         Ok(())
@@ -67,20 +67,20 @@ impl Rules {
                 return Err(Remark::at(&place, why));
             };
             let start = self.lines.len();
-            if !self.guard(&rule) {
+            if !self.add_guards(&rule) {
                 let why = "EMQX's hardened profile denies a request here if the value of a placeholder contains `/`, `+` \
                            or `#`. brokerd cannot express this exactly, so it denies more";
-                report.lose(&place, why);
+                report.warn(&place, why);
             }
-            self.settle(start);
+            self.record_decided(start);
             let start = self.lines.len();
             if !self.translate(&rule) {
                 let result = if rule.allows { "Parts of it were left out" } else { "It now denies more" };
-                report.lose(&place, format!("brokerd cannot express this rule exactly{}. {result}", self.hint(&term)));
+                report.warn(&place, format!("brokerd cannot express this rule exactly{}. {result}", self.hint(&term)));
             }
-            self.settle(start);
+            self.record_decided(start);
             if rule.allows && rule.has_leading_wildcard() && self.lines.len() > start {
-                report.note(&place, SYSTEM_TOPICS);
+                report.note(&place, SYSTEM_TOPICS_NOTE);
             } else if rule.has_leading_wildcard() && self.lines.len() > start {
                 self.wide_denials.push(place);
             }
@@ -99,36 +99,36 @@ impl Rules {
     }
 
     /// Adds the last line, which decides all other requests.
-    pub(super) fn finish(&mut self, rest: Rest, report: &mut Report) {
+    pub(super) fn finish(&mut self, rest: Fallback, report: &mut Report) {
         let last = match (&rest, self.is_closed) {
-            (Rest::Allowed(_), [false, false]) => "allow all all",
-            (Rest::Allowed(_), [false, true]) => "allow all publish",
-            (Rest::Allowed(_), [true, false]) => "allow all subscribe",
+            (Fallback::Allowed(_), [false, false]) => "allow all all",
+            (Fallback::Allowed(_), [false, true]) => "allow all publish",
+            (Fallback::Allowed(_), [true, false]) => "allow all subscribe",
             _ => "deny all all",
         };
         match rest {
-            Rest::Allowed(place) if !self.decides_everything() => report.note(&place, SYSTEM_TOPICS),
+            Fallback::Allowed(place) if !self.decides_everything() => report.note(&place, SYSTEM_TOPICS_NOTE),
             rest => self.report_denial(rest, report),
         }
-        self.lines.push(format!("{last} {}", self.with_systems("#")));
+        self.lines.push(format!("{last} {}", self.with_dollar("#")));
         self.lines.dedup();
     }
 
     /// Reports why brokerd denies what no rule decides, if EMQX might allow it.
-    pub(super) fn report_denial(&self, rest: Rest, report: &mut Report) {
+    pub(super) fn report_denial(&self, rest: Fallback, report: &mut Report) {
         match rest {
-            Rest::Unknown(place) if !self.decides_everything() => {
+            Fallback::Unknown(place) if !self.decides_everything() => {
                 let why = "`authorization.no_match` is not set. Its default is `allow` in EMQX 5 and `deny` in EMQX 6, so \
                            brokerd denies what no rule allows. For EMQX 5, repeat the command with --emqx-version 5";
-                report.lose(&place, why);
+                report.warn(&place, why);
             }
-            Rest::Unreadable(remark) => report.lost.push(remark),
+            Fallback::Unreadable(remark) => report.lost.push(remark),
             _ => {}
         }
     }
 
     /// Records the actions that the lines from `start` on decide for all clients and topics.
-    fn settle(&mut self, start: usize) {
+    fn record_decided(&mut self, start: usize) {
         for (at, actions) in [&["publish"][..], &["subscribe", "subscribe-within"]].into_iter().enumerate() {
             let is_for_all = |verdict: &str| {
                 let starts = actions.iter().map(|action| format!("{verdict} all {action} \"#\""));
@@ -163,21 +163,22 @@ impl Rules {
     }
 
     /// In EMQX's rules, a wildcard also matches a first level that begins with `$`.
-    fn with_systems(&self, filter: &str) -> String {
+    fn with_dollar(&self, filter: &str) -> String {
         let rest = if filter == "#" { Some("/#") } else { filter.strip_prefix('+') };
-        let others = rest.into_iter().flat_map(|rest| self.systems.iter().map(move |level| format!("{level}{rest}")));
+        let others =
+            rest.into_iter().flat_map(|rest| self.dollar_levels.iter().map(move |level| format!("{level}{rest}")));
         others.fold(quoted(filter), |all, other| format!("{all} {}", quoted(&other)))
     }
 
     /// Those of a rule's actions that can still be reached.
-    fn open(&self, actions: Option<(bool, bool)>) -> (bool, bool) {
+    fn reachable(&self, actions: Option<(bool, bool)>) -> (bool, bool) {
         let (publishes, subscribes) = actions.unwrap_or((true, true));
         (publishes && !self.is_closed[0], subscribes && !self.is_closed[1])
     }
 
     /// The hardened profile denies a request at a rule whose placeholder has a value with `/`, `+` or `#`. brokerd would
     /// skip the rule, so this adds denials before it. Returns whether they mean exactly the same.
-    fn guard(&mut self, rule: &Rule<'_>) -> bool {
+    fn add_guards(&mut self, rule: &Rule<'_>) -> bool {
         let topics = rule.topics.unwrap_or_default().iter().filter_map(topic);
         let patterns = topics.filter(|(_, is_literal)| self.facts.is_hardened && !is_literal);
         let names: BTreeSet<_> =
@@ -193,7 +194,7 @@ impl Rules {
         };
         let known: Option<Vec<_>> = names.into_iter().map(containing).collect();
         let is_exact = is_exact && known.is_some() && of_rule == ["all"];
-        let ((publishes, subscribes), filters) = (self.open(rule.actions().0), self.with_systems("#"));
+        let ((publishes, subscribes), filters) = (self.reachable(rule.actions().0), self.with_dollar("#"));
         for who in known.unwrap_or(of_rule) {
             self.lines.extend(publishes.then(|| format!("deny {who} publish {filters}")));
             self.lines.extend(subscribes.then(|| format!("deny {who} subscribe {filters}")));
@@ -211,11 +212,11 @@ impl Rules {
             }
             is_exact = false;
         }
-        let (publishes, subscribes) = self.open(known);
+        let (publishes, subscribes) = self.reachable(known);
         let mut filters = Vec::new();
         for topic in rule.topics.unwrap_or(&[Term::Atom("all".into())]) {
             let (publish, subscribe, is_same) =
-                if rule.allows { self.allowance(topic) } else { self.denial(topic, subscribes) };
+                if rule.allows { self.allow_filters(topic) } else { self.deny_filters(topic, subscribes) };
             filters.extend(publish.filter(|_| publishes).map(|filter| ("publish", filter)));
             filters.extend(subscribe.filter(|_| subscribes));
             is_exact &= is_same;
@@ -227,23 +228,23 @@ impl Rules {
         is_exact
     }
 
-    fn allowance(&self, term: &Term) -> Filters {
+    fn allow_filters(&self, term: &Term) -> Filters {
         if atom(term) == Some("all") {
-            return (Some(self.with_systems("#")), Some(("subscribe", self.with_systems("#"))), true);
+            return (Some(self.with_dollar("#")), Some(("subscribe", self.with_dollar("#"))), true);
         }
         // `%c` and `%u` are plain text in EMQX 5, and so are placeholders after `eq`.
         let Some((text, is_literal)) = topic(term) else { return (None, None, false) };
         let pattern = text.replace("${clientid}", "%c");
         let pattern = if self.facts.has_user_names { pattern.replace("${username}", "%u") } else { pattern };
-        let filter = allowed(&pattern, !is_literal && !text.contains('%'));
+        let filter = allow_filter(&pattern, !is_literal && !text.contains('%'));
         let Some(filter) = filter.filter(|it| mqtt::topic::valid_filter(it)) else { return (None, None, false) };
         let publish = (!is_literal || !filter.contains(['+', '#'])).then(|| quoted(&filter));
         (publish, Some((if is_literal { "subscribe-exactly" } else { "subscribe" }, quoted(&filter))), true)
     }
 
-    fn denial(&self, term: &Term, subscribes: bool) -> Filters {
+    fn deny_filters(&self, term: &Term, subscribes: bool) -> Filters {
         let (text, is_literal) = topic(term).unwrap_or(("#", false));
-        let filter = Some(denied(without_prefix(text))).filter(|it| mqtt::topic::valid_filter(it));
+        let filter = Some(deny_filter(without_prefix(text))).filter(|it| mqtt::topic::valid_filter(it));
         let filter = filter.unwrap_or_else(|| "#".into());
         let is_same = filter == text && (topic(term).is_some() || atom(term) == Some("all"));
         if is_same && is_literal {
@@ -253,7 +254,7 @@ impl Rules {
         // EMQX compares a subscription like a topic, so its `+` also matches `#`. `subscribe` covers that and more.
         let is_within = is_same && !filter.contains('+');
         let action = if is_within { "subscribe-within" } else { "subscribe" };
-        let filters = self.with_systems(&filter);
+        let filters = self.with_dollar(&filter);
         (Some(filters.clone()), Some((action, filters)), is_within || is_same && !subscribes)
     }
 }
@@ -338,7 +339,7 @@ mod tests {
     fn rules(text: &str, has_user_names: bool) -> (Vec<String>, Vec<usize>) {
         let (mut rules, mut report) = (Rules::new(has_user_names, false), Report::default());
         let translated = rules.add(text, "acl.conf").and_then(|()| rules.translate_all(&mut report));
-        let rest = translated.map_or_else(Rest::Unreadable, |()| Rest::Denied);
+        let rest = translated.map_or_else(Fallback::Unreadable, |()| Fallback::Denied);
         rules.finish(rest, &mut report);
         assert!(rules.lines.pop().is_some_and(|last| last.starts_with("deny all all \"#\" \"$SYS/#\"")));
         (

@@ -4,7 +4,7 @@ use std::path::{Path, PathBuf};
 
 use super::super::lines::read_text;
 use super::super::paths::Paths;
-use super::super::report::{Place, Remark, Report};
+use super::super::report::{Location, Remark, Report};
 use super::deployment;
 use super::environment::Environment;
 use super::hocon::Document;
@@ -12,7 +12,7 @@ use super::node::Node;
 use crate::failure::Failure;
 
 /// An entry that ends with a dot is a prefix of keys.
-const OF_EMQX_4: &[&str] = &[
+const EMQX_4_KEYS: &[&str] = &[
     "acl_deny_action",
     "acl_file",
     "acl_nomatch",
@@ -67,12 +67,12 @@ pub(super) fn resolve(path: &str, paths: &Paths) -> PathBuf {
 }
 
 pub(super) struct Sources<'a> {
-    pub(super) named: &'a [PathBuf],
-    pub(super) variables: &'a [PathBuf],
+    pub(super) files: &'a [PathBuf],
+    pub(super) env_files: &'a [PathBuf],
     /// `--complete`
     pub(super) is_complete: bool,
     pub(super) paths: &'a Paths,
-    pub(super) top: &'a Place,
+    pub(super) top: &'a Location,
 }
 
 pub(super) struct Loaded {
@@ -87,7 +87,7 @@ impl Sources<'_> {
     pub(super) fn load(&self, report: &mut Report) -> Result<Loaded, Failure> {
         let mut gaps = Vec::new();
         let environment = self.environment(&mut gaps)?;
-        let mut files: Vec<PathBuf> = self.named.iter().rev().cloned().collect();
+        let mut files: Vec<PathBuf> = self.files.iter().rev().cloned().collect();
         self.discover(&mut files, Layer::Base, &self.paths.find(""), report);
         let configs = match files.iter().find(|file| !matches!(layer(file), Layer::Base | Layer::Main)) {
             Some(file) => file.with_file_name(""),
@@ -108,7 +108,7 @@ impl Sources<'_> {
         for file in files.extract_if(.., |file| unused.contains(&layer(file))) {
             let why = "this file is not used: EMQX reads either base.hocon and cluster.hocon, or else, if \
                        cluster-override.conf exists, the override files";
-            report.lose(&Place { file: file.display().to_string(), line: 1 }, why);
+            report.warn(&Location { file: file.display().to_string(), line: 1 }, why);
         }
         let mut loaded = self.merge(&files, &environment, &configs, report)?;
         loaded.gaps.extend(gaps);
@@ -133,13 +133,13 @@ impl Sources<'_> {
     }
 
     fn environment(&self, gaps: &mut Vec<Remark>) -> Result<Environment, Failure> {
-        let mut environment = Environment::of_process();
+        let mut environment = Environment::from_process();
         // EMQX's start script reads this file last.
         let own = Some(self.paths.find("emqx.env")).filter(|file| file.exists());
-        for file in self.variables.iter().chain(&own) {
+        for file in self.env_files.iter().chain(&own) {
             let text = read(file)?;
-            gaps.extend(deployment::gaps(&text, file));
-            if environment.add(&text, file, gaps)? == 0 && gaps.is_empty() && self.variables.contains(file) {
+            gaps.extend(deployment::find_gaps(&text, file));
+            if environment.add(&text, file, gaps)? == 0 && gaps.is_empty() && self.env_files.contains(file) {
                 return Err(Failure::Usage(format!("`{}` has no EMQX_ variables: leave out --env", file.display())));
             }
         }
@@ -163,9 +163,9 @@ impl Sources<'_> {
                 let Some((key, value)) = text.split_once('=') else { continue };
                 // In EMQX 4, this key names the method.
                 let is_method = key.trim() == "cluster.discovery" && !value.contains('{') && !value.trim().is_empty();
-                let place = Place { file: file.display().to_string(), line };
+                let place = Location { file: file.display().to_string(), line };
                 if is_method {
-                    Err(is_emqx_4("cluster.discovery", &place))
+                    Err(emqx_4_error("cluster.discovery", &place))
                 } else {
                     refuse_emqx_4(key.trim(), &place)
                 }?;
@@ -196,13 +196,13 @@ fn read(file: &Path) -> Result<String, Failure> {
     read_text(file).map_err(|why| Failure::Usage(format!("`{}` {why}", file.display())))
 }
 
-fn refuse_emqx_4(key: &str, place: &Place) -> Result<(), Remark> {
+fn refuse_emqx_4(key: &str, place: &Location) -> Result<(), Remark> {
     let fits = |old: &&&str| key == **old || old.ends_with('.') && key.starts_with(**old);
-    OF_EMQX_4.iter().find(fits).map_or(Ok(()), |old| Err(is_emqx_4(old.trim_end_matches('.'), place)))
+    EMQX_4_KEYS.iter().find(fits).map_or(Ok(()), |old| Err(emqx_4_error(old.trim_end_matches('.'), place)))
 }
 
 /// EMQX 4 keeps its authentication in plugins, and the list of active ones in its data directory.
-fn is_emqx_4(key: &str, place: &Place) -> Remark {
+fn emqx_4_error(key: &str, place: &Location) -> Remark {
     let why = "is a setting of EMQX 4, which is not migrated: docs/migration.md describes how to import its users. If \
                this is EMQX 5 or 6, delete the setting";
     Remark::at(place, format!("`{key}` {why}"))

@@ -1,6 +1,6 @@
 //! Reads Erlang terms, the format of EMQX's `acl.conf`.
 
-const DEEPEST: usize = 32;
+const MAX_DEPTH: usize = 32;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Term {
@@ -35,7 +35,7 @@ pub(super) fn parse(text: &str) -> Result<Vec<(usize, Term)>, usize> {
         }
         let term = reader.term(0).ok_or_else(|| reader.line())?;
         reader.skip();
-        reader.take(".").then_some(()).ok_or_else(|| reader.line())?;
+        reader.eat(".").then_some(()).ok_or_else(|| reader.line())?;
         terms.push((line, term));
     }
 }
@@ -54,7 +54,7 @@ impl<'t> Reader<'t> {
         self.text.get(..self.at).unwrap_or_default().matches('\n').count() + 1
     }
 
-    fn take(&mut self, mark: &str) -> bool {
+    fn eat(&mut self, mark: &str) -> bool {
         let is_there = self.rest().starts_with(mark);
         self.at += if is_there { mark.len() } else { 0 };
         is_there
@@ -74,25 +74,25 @@ impl<'t> Reader<'t> {
 
     fn term(&mut self, depth: usize) -> Option<Term> {
         self.skip();
-        if depth > DEEPEST {
+        if depth > MAX_DEPTH {
             return None;
         }
-        if self.take("{") {
+        if self.eat("{") {
             return self.sequence("}", depth).map(Term::Tuple);
         }
-        if self.take("[") {
+        if self.eat("[") {
             return self.sequence("]", depth).map(Term::List);
         }
-        if self.take("<<") {
+        if self.eat("<<") {
             let text = self.term(depth + 1).filter(|term| matches!(term, Term::Text(_)))?;
-            self.take("/utf8");
-            return self.take(">>").then_some(text);
+            self.eat("/utf8");
+            return self.eat(">>").then_some(text);
         }
-        if self.take("\"") {
-            return self.until('"').map(Term::Text);
+        if self.eat("\"") {
+            return self.quoted_text('"').map(Term::Text);
         }
-        if self.take("'") {
-            return self.until('\'').map(Term::Atom);
+        if self.eat("'") {
+            return self.quoted_text('\'').map(Term::Atom);
         }
         let rest = self.rest();
         let end = rest.find(|c: char| !(c.is_alphanumeric() || c == '_' || c == '@')).unwrap_or(rest.len());
@@ -103,23 +103,23 @@ impl<'t> Reader<'t> {
     fn sequence(&mut self, end: &str, depth: usize) -> Option<Vec<Term>> {
         let mut terms = Vec::new();
         self.skip();
-        if self.take(end) {
+        if self.eat(end) {
             return Some(terms);
         }
         loop {
             terms.push(self.term(depth + 1)?);
             self.skip();
-            if self.take(end) {
+            if self.eat(end) {
                 return Some(terms);
             }
-            if !self.take(",") {
+            if !self.eat(",") {
                 return None;
             }
         }
     }
 
     /// Reads up to the closing quote. A backslash before a letter, a digit or `^` would begin a special character.
-    fn until(&mut self, quote: char) -> Option<String> {
+    fn quoted_text(&mut self, quote: char) -> Option<String> {
         let mut text = String::new();
         let mut chars = self.rest().char_indices();
         loop {

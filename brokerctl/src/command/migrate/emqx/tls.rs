@@ -81,12 +81,12 @@ pub(super) fn translate(
         (None, None) => {}
         _ => return Err("a client certificate needs both `ssl.certfile` and `ssl.keyfile`: set the other".into()),
     }
-    ssl.map_or(Ok(()), |ssl| handshake(ssl, options, section))?;
+    ssl.map_or(Ok(()), |ssl| translate_handshake(ssl, options, section))?;
     let why = "EMQX accepts any certificate here, but brokerd verifies it. For a private CA, set `tls_ca`";
     Ok((!verifies(connector) && !options.can_skip_verification).then_some(why))
 }
 
-fn handshake(ssl: &Node, options: Options, section: &mut Section) -> Translated<()> {
+fn translate_handshake(ssl: &Node, options: Options, section: &mut Section) -> Translated<()> {
     let words = |key| ssl.get(key).and_then(Node::words).filter(|words| !words.is_empty());
     if words("ciphers").is_some() {
         return Err("the ciphers of brokerd are fixed: remove `ssl.ciphers`".into());

@@ -18,7 +18,7 @@ struct Zone {
 }
 
 /// Translates or checks all remaining settings, and returns those of the chosen zone.
-pub(super) fn settle(
+pub(super) fn resolve(
     config: &Node,
     listeners: &mut [(Listener, String)],
     common: &Global,
@@ -62,6 +62,6 @@ fn translate(config: &Node, name: &str, common: &Global, has_users: bool, report
     view.get("zones").filter(|zones| zones.is_object()).into_iter().for_each(Node::consume);
     mqtt::read(&view, &mut global, report);
     features::read(&view, has_users, &mut global, report);
-    closed.extend(leftovers::judge(&view, &[], report));
+    closed.extend(leftovers::check(&view, &[], report));
     Zone { global, closed }
 }

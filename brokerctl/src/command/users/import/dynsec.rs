@@ -13,81 +13,81 @@ use std::collections::{HashMap, HashSet};
 
 use proto::admin::{IdentityAbout, ImportedIdentity};
 
-use super::found::{Found, One};
-use file::{Client, File, Group, Named};
+use super::parsed::{Entry, Parsed};
+use file::{Client, File, Group, Reference};
 use rules::Rules;
 
 /// The group for requests that no role decides.
-const DEFAULT: &str = "dynsec-default";
+const DEFAULT_GROUP: &str = "dynsec-default";
 
-pub(super) fn read(text: &str) -> Found {
-    let mut found = Found::default();
+pub(super) fn read(text: &str) -> Parsed {
+    let mut found = Parsed::default();
     let file = match File::parse(text) {
         Ok(file) => file,
-        Err(mistakes) => return Found { mistakes, ..found },
+        Err(mistakes) => return Parsed { errors: mistakes, ..found },
     };
     if file.clients.is_empty() {
-        found.mistakes.push("the file has no `clients`: it is not from mosquitto's dynamic security plugin".into());
+        found.errors.push("the file has no `clients`: it is not from mosquitto's dynamic security plugin".into());
     }
-    let (mut rules, mut names) = (Rules::of(&file), HashSet::from([DEFAULT]));
+    let (mut rules, mut names) = (Rules::new(&file), HashSet::from([DEFAULT_GROUP]));
     for role in &file.roles {
         if !names.insert(&role.name) {
-            found.mistakes.push(format!("role `{}`: this name is used twice", role.name));
+            found.errors.push(format!("role `{}`: this name is used twice", role.name));
         }
-        match rules.of_role(role) {
+        match rules.for_role(role) {
             Ok(lines) => found.groups.push(group(&role.name, lines)),
-            Err(why) => found.mistakes.push(format!("role `{}`: {why}", role.name)),
+            Err(why) => found.errors.push(format!("role `{}`: {why}", role.name)),
         }
     }
-    found.groups.push(One { place: "`defaultACLAccess`".into(), ..group(DEFAULT, rules.otherwise()) });
+    found.groups.push(Entry { place: "`defaultACLAccess`".into(), ..group(DEFAULT_GROUP, rules.defaults()) });
     found.notes = rules.notes();
-    let members = Members::of(&file);
+    let members = Members::new(&file);
     for (at, client) in (1..).zip(&file.clients) {
         let groups = members.groups(client, &names);
-        found.users.push(One::new(format!("client {at} of the list"), identity(client, groups)));
+        found.users.push(Entry::new(format!("client {at} of the list"), identity(client, groups)));
     }
     found
 }
 
-fn group(name: &str, rules: Vec<String>) -> One {
+fn group(name: &str, rules: Vec<String>) -> Entry {
     let about = Some(IdentityAbout { rules, ..IdentityAbout::default() });
-    One::new(format!("role `{name}`"), ImportedIdentity { name: name.into(), about, ..ImportedIdentity::default() })
+    Entry::new(format!("role `{name}`"), ImportedIdentity { name: name.into(), about, ..ImportedIdentity::default() })
 }
 
 /// Names by descending priority, then by name. Of duplicates, only the first counts.
-fn in_order(named: &[Named]) -> Vec<&str> {
+fn by_priority(named: &[Reference]) -> Vec<&str> {
     let mut seen = HashSet::new();
-    let mut named: Vec<&Named> = named.iter().filter(|one| seen.insert(&one.name)).collect();
+    let mut named: Vec<&Reference> = named.iter().filter(|one| seen.insert(&one.name)).collect();
     named.sort_by_key(|one| (Reverse(one.priority), &one.name));
     named.into_iter().map(|one| &*one.name).collect()
 }
 
 struct Members<'f> {
     groups: HashMap<&'f str, &'f Group>,
-    of: HashMap<&'f str, Vec<Named>>,
+    by_client: HashMap<&'f str, Vec<Reference>>,
 }
 
 impl<'f> Members<'f> {
-    fn of(file: &'f File) -> Self {
-        let mut of: HashMap<&str, Vec<Named>> = HashMap::new();
+    fn new(file: &'f File) -> Self {
+        let mut of: HashMap<&str, Vec<Reference>> = HashMap::new();
         for group in &file.groups {
             for client in &group.clients {
-                let named = Named { name: group.name.clone(), priority: client.priority };
+                let named = Reference { name: group.name.clone(), priority: client.priority };
                 of.entry(&client.name).or_default().push(named);
             }
         }
-        Self { groups: file.groups.iter().map(|group| (&*group.name, group)).collect(), of }
+        Self { groups: file.groups.iter().map(|group| (&*group.name, group)).collect(), by_client: of }
     }
 
     /// A client's roles as groups, in the order in which the plugin asks them. Missing roles grant nothing, as in the
     /// plugin.
     fn groups(&self, client: &Client, roles: &HashSet<&str>) -> Vec<String> {
-        let of_groups = in_order(self.of.get(&*client.username).map_or(&[], Vec::as_slice)).into_iter();
-        let of_groups = of_groups.filter_map(|name| self.groups.get(name)).flat_map(|group| in_order(&group.roles));
-        let mut seen = HashSet::from([DEFAULT]);
-        let named = in_order(&client.roles).into_iter().chain(of_groups);
+        let of_groups = by_priority(self.by_client.get(&*client.username).map_or(&[], Vec::as_slice)).into_iter();
+        let of_groups = of_groups.filter_map(|name| self.groups.get(name)).flat_map(|group| by_priority(&group.roles));
+        let mut seen = HashSet::from([DEFAULT_GROUP]);
+        let named = by_priority(&client.roles).into_iter().chain(of_groups);
         let asked = named.filter(|name| roles.contains(name) && seen.insert(name));
-        asked.chain([DEFAULT]).map(str::to_owned).collect()
+        asked.chain([DEFAULT_GROUP]).map(str::to_owned).collect()
     }
 }
 

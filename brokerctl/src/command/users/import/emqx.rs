@@ -5,7 +5,7 @@
 use proto::admin::{IdentityAbout, ImportedIdentity};
 use serde_json::Value;
 
-use super::found::{Found, One};
+use super::parsed::{Entry, Parsed};
 use super::table::Table;
 
 const NO_ALGORITHM: &str = "the file does not name the hash algorithm: give it with --hash, as in --hash \
@@ -48,25 +48,25 @@ impl User {
     }
 }
 
-pub(super) fn read(text: &str, hash: Option<&str>, superusers: Option<&str>) -> Found {
-    let mut found = Found::default();
+pub(super) fn read(text: &str, hash: Option<&str>, superusers: Option<&str>) -> Parsed {
+    let mut found = Parsed::default();
     let users = match Table::find(text).filter(|_| !text.trim_start().starts_with('[')) {
         Some(table) => table.rows(&mut found).into_iter().map(|(place, row)| (place, User::new(row))).collect(),
-        None => json(text),
+        None => parse_json(text),
     };
     for (place, user) in users {
         match user.and_then(|user| identity(user, hash, superusers)) {
-            Ok((row, password)) => found.users.push(One { place, row, password }),
-            Err(why) => found.mistakes.push(format!("{place}: {why}")),
+            Ok((row, password)) => found.users.push(Entry { place, row, password }),
+            Err(why) => found.errors.push(format!("{place}: {why}")),
         }
     }
     found
 }
 
 /// Contains only our own error messages. Those of parsers quote their input, which may be a password.
-type Read = Vec<(String, Result<User, String>)>;
+type ParsedUsers = Vec<(String, Result<User, String>)>;
 
-fn json(text: &str) -> Read {
+fn parse_json(text: &str) -> ParsedUsers {
     match serde_json::from_str::<Vec<Value>>(text) {
         Ok(all) => {
             let user = |user| match user {
@@ -144,27 +144,27 @@ pub(super) fn groups(is_superuser: &Value, superusers: Option<&str>) -> Result<V
 mod tests {
     use super::*;
 
-    const CLEAN: &str = "user_id,password_hash,salt,is_superuser\nann,5d5a,de10,false\n\"bob, b\",19c3,,TRUE\n";
+    const SAMPLE_CSV: &str = "user_id,password_hash,salt,is_superuser\nann,5d5a,de10,false\n\"bob, b\",19c3,,TRUE\n";
 
-    fn users(found: &Found) -> Vec<(&str, &str, &str, usize)> {
+    fn users(found: &Parsed) -> Vec<(&str, &str, &str, usize)> {
         let user = |one| {
-            let One { place, row, .. }: &One = one;
+            let Entry { place, row, .. }: &Entry = one;
             (&**place, &*row.name, &*row.hash, row.about.as_ref().map_or(0, |about| about.groups.len()))
         };
         found.users.iter().map(user).collect()
     }
 
     #[test]
-    fn a_table_is_read_as_spreadsheets_save_it() {
+    fn spreadsheet_csv_variants_are_read() {
         let (ann, bob) = ("$sha256:prefix$de10$5d5a", "$sha256:prefix$$19c3");
         for (text, first) in [
-            (CLEAN.to_owned(), 2),
-            (CLEAN.replace(',', ";").replace("bob;", "bob,"), 2),
-            (format!("Users of site A,,,\n\n{CLEAN}"), 4),
-            (CLEAN.replace("false\n", "false\n,,,\n").replace("TRUE\n", "TRUE\n,,,\n"), 2),
+            (SAMPLE_CSV.to_owned(), 2),
+            (SAMPLE_CSV.replace(',', ";").replace("bob;", "bob,"), 2),
+            (format!("Users of site A,,,\n\n{SAMPLE_CSV}"), 4),
+            (SAMPLE_CSV.replace("false\n", "false\n,,,\n").replace("TRUE\n", "TRUE\n,,,\n"), 2),
         ] {
             let found = read(&text, Some("sha256:prefix"), Some("admins"));
-            assert!(found.mistakes.is_empty(), "{text}: {:?}", found.mistakes);
+            assert!(found.errors.is_empty(), "{text}: {:?}", found.errors);
             let users = users(&found);
             assert_eq!(users.first(), Some(&(&*format!("line {first}"), "ann", ann, 0)), "{text}");
             assert_eq!(users.get(1).map(|it| (it.1, it.2, it.3)), Some(("bob, b", bob, 1)), "{text}");
@@ -172,7 +172,7 @@ mod tests {
     }
 
     #[test]
-    fn a_list_in_json_is_the_same() {
+    fn json_list_is_read() {
         let text = r#"[{"user_id": "ann", "password_hash": "5d5a", "salt": "de10", "is_superuser": true},
                        {"user_id": "bob", "password_hash": "$2b$10$abc"}]"#;
         let found = read(text, Some("sha512:suffix"), Some("admins"));
@@ -184,7 +184,7 @@ mod tests {
     fn plain_passwords() {
         let passwords = |text: &str, hash| {
             let found = read(text, hash, None);
-            assert!(found.mistakes.is_empty() && found.users.iter().all(|one| one.row.hash.is_empty()), "{found:?}");
+            assert!(found.errors.is_empty() && found.users.iter().all(|one| one.row.hash.is_empty()), "{found:?}");
             found.users.into_iter().filter_map(|one| one.password).collect::<Vec<_>>()
         };
         let table = "user_id,password,is_superuser\nann, a b ,false\n\"bob, b\",\"c,\"\"d\",\n";
@@ -204,11 +204,11 @@ mod tests {
     }
 
     #[test]
-    fn a_mistake_is_named_by_its_place_without_its_text() {
+    fn errors_give_location_but_no_text() {
         for (text, hash, wanted) in [
-            (CLEAN, None, "line 2: the file does not name the hash algorithm: give it with --hash"),
-            (CLEAN, Some("sha256:prefix"), "line 3: is a superuser"),
-            (CLEAN, Some("bcrypt"), "line 2: its hash is not a bcrypt hash"),
+            (SAMPLE_CSV, None, "line 2: the file does not name the hash algorithm: give it with --hash"),
+            (SAMPLE_CSV, Some("sha256:prefix"), "line 3: is a superuser"),
+            (SAMPLE_CSV, Some("bcrypt"), "line 2: its hash is not a bcrypt hash"),
             (
                 "login,password\nann,00112233445566778899aabbccddeeff\n",
                 Some("sha256:prefix"),
@@ -232,7 +232,7 @@ mod tests {
             ),
             ("[\n{\"user_id\": hunter2}]", Some("sha256:prefix"), "line 2: is not valid JSON"),
         ] {
-            let told = read(text, hash, None).mistakes;
+            let told = read(text, hash, None).errors;
             assert!(told.first().is_some_and(|told| told.starts_with(wanted)), "{text}: {told:?}");
             assert!(!told.concat().contains("hunter2"), "{told:?}");
         }

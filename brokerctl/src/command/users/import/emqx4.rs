@@ -11,11 +11,11 @@ use serde::Deserialize;
 use serde_json::Value;
 
 use super::emqx;
-use super::found::{Found, One};
+use super::parsed::{Entry, Parsed};
 
 /// Every such file contains one of these.
-pub(super) const USERS: [&str; 3] = ["\"auth_mnesia\"", "\"auth_username\"", "\"auth_clientid\""];
-const SALT: usize = 4;
+pub(super) const USER_KEYS: [&str; 3] = ["\"auth_mnesia\"", "\"auth_username\"", "\"auth_clientid\""];
+const SALT_LEN: usize = 4;
 
 #[derive(Deserialize)]
 #[serde(default)]
@@ -54,12 +54,12 @@ struct Acl {
     created_at: u64,
 }
 
-pub(super) fn read(text: &str, superusers: Option<&str>) -> Found {
-    let mut found = Found::default();
+pub(super) fn read(text: &str, superusers: Option<&str>) -> Parsed {
+    let mut found = Parsed::default();
     let file: File = match serde_json::from_str(text) {
         Ok(file) => file,
         Err(error) => {
-            found.mistakes.push(format!("line {}: is not valid JSON, or not in the format of EMQX 4", error.line()));
+            found.errors.push(format!("line {}: is not valid JSON, or not in the format of EMQX 4", error.line()));
             return found;
         }
     };
@@ -69,13 +69,13 @@ pub(super) fn read(text: &str, superusers: Option<&str>) -> Found {
         for (at, user) in (1..).zip(users) {
             let place = format!("user {at} of `{list}`");
             match identity(user, kind, superusers) {
-                Ok((row, password)) => found.users.push(One { place, row, password }),
-                Err(why) => found.mistakes.push(format!("{place}: {why}")),
+                Ok((row, password)) => found.users.push(Entry { place, row, password }),
+                Err(why) => found.errors.push(format!("{place}: {why}")),
             }
         }
     }
     if !acl_mnesia.is_empty() {
-        rules(acl_mnesia, &mut found);
+        import_rules(acl_mnesia, &mut found);
     }
     found
 }
@@ -91,16 +91,16 @@ fn identity(
         Some("username") | None => Vec::new(),
         Some(_) => return Err("its type is neither username nor clientid".into()),
     };
-    let (hash, password) = secret(&password)?;
+    let (hash, password) = decode_password(&password)?;
     let about =
         IdentityAbout { groups: emqx::groups(&is_superuser, superusers)?, client_ids, ..IdentityAbout::default() };
     Ok((ImportedIdentity { name, hash, about: Some(about), ..ImportedIdentity::default() }, password))
 }
 
 /// The hash, or the password if EMQX stored it in plain text.
-fn secret(text: &str) -> Result<(String, Option<String>), String> {
+fn decode_password(text: &str) -> Result<(String, Option<String>), String> {
     let bytes = BASE64_STANDARD.decode(text).map_err(|_| "its password is not valid base64")?;
-    let (salt, rest) = bytes.split_at_checked(SALT).ok_or("its password is cut short")?;
+    let (salt, rest) = bytes.split_at_checked(SALT_LEN).ok_or("its password is cut short")?;
     let rest = std::str::from_utf8(rest).map_err(|_| "its password has an unknown format")?;
     let algorithm = match rest.len() {
         _ if !rest.bytes().all(|byte| byte.is_ascii_hexdigit()) => None,
@@ -120,7 +120,7 @@ fn secret(text: &str) -> Result<(String, Option<String>), String> {
 }
 
 /// The newest rule comes first. Rules of client ids, and those for all clients, stay separate here too.
-fn rules(mut acls: Vec<Acl>, found: &mut Found) {
+fn import_rules(mut acls: Vec<Acl>, found: &mut Parsed) {
     let mut of_users: BTreeMap<String, Vec<String>> = BTreeMap::new();
     let (mut of_clients, mut of_all) = (BTreeMap::<String, Vec<String>>::new(), Vec::new());
     acls.sort_by_key(|acl| Reverse(acl.created_at));
@@ -128,7 +128,7 @@ fn rules(mut acls: Vec<Acl>, found: &mut Found) {
         let allows = match (access.as_deref(), allow) {
             (Some("allow"), _) | (None, Some(true)) => true,
             (Some("deny"), _) | (None, Some(false)) => false,
-            _ => return found.mistakes.push("`acl_mnesia`: a rule neither allows nor denies".into()),
+            _ => return found.errors.push("`acl_mnesia`: a rule neither allows nor denies".into()),
         };
         let topic = format!("\"{}\"", topic.replace('\\', "\\\\").replace('"', "\\\""));
         let subscribe = if allows { "subscribe" } else { "subscribe-within" };
@@ -137,7 +137,7 @@ fn rules(mut acls: Vec<Acl>, found: &mut Found) {
             "sub" => vec![subscribe],
             "pubsub" => vec!["publish", subscribe],
             _ => {
-                return found.mistakes.push("`acl_mnesia`: the action of a rule is not pub, sub or pubsub".into());
+                return found.errors.push("`acl_mnesia`: the action of a rule is not pub, sub or pubsub".into());
             }
         };
         let verdict = if allows { "allow" } else { "deny" };
@@ -147,9 +147,7 @@ fn rules(mut acls: Vec<Acl>, found: &mut Found) {
             (Some("clientid"), Some(name)) => of_clients.entry(name).or_default().extend(lines),
             (Some("all") | None, None) => of_all.extend(lines),
             _ => {
-                return found
-                    .mistakes
-                    .push("`acl_mnesia`: a rule applies to neither a user, a client id nor all".into());
+                return found.errors.push("`acl_mnesia`: a rule applies to neither a user, a client id nor all".into());
             }
         }
     }
@@ -160,10 +158,10 @@ fn rules(mut acls: Vec<Acl>, found: &mut Found) {
     }
     let row = |name: &str, rules| {
         let about = Some(IdentityAbout { rules, ..IdentityAbout::default() });
-        One::new("`acl_mnesia`".into(), ImportedIdentity { name: name.into(), about, ..ImportedIdentity::default() })
+        Entry::new("`acl_mnesia`".into(), ImportedIdentity { name: name.into(), about, ..ImportedIdentity::default() })
     };
     found.clients = of_clients.into_iter().map(|(name, rules)| row(&name, rules)).collect();
-    found.everybody = (!of_all.is_empty()).then(|| row("all", of_all)).into_iter().collect();
+    found.all_clients = (!of_all.is_empty()).then(|| row("all", of_all)).into_iter().collect();
     let strangers: HashSet<String> = of_users.into_keys().collect();
     if !strangers.is_empty() {
         found
@@ -190,7 +188,7 @@ mod tests {
     }
 
     #[test]
-    fn export_of_43() {
+    fn reads_emqx_4_3_export() {
         let sha = "ab".repeat(32);
         let user = |login, kind, password: String| json!({ "login": login, "type": kind, "password": password, "created_at": 1 });
         let acl = |kind, value: Value, topic, action, access, at| {
@@ -215,8 +213,8 @@ mod tests {
             ],
         });
         let found = read(&text.to_string(), None);
-        assert_eq!(found.mistakes, [""; 0]);
-        let about = |one: &One| one.row.about.clone().unwrap();
+        assert_eq!(found.errors, [""; 0]);
+        let about = |one: &Entry| one.row.about.clone().unwrap();
         let [ann, pump] = &found.users[..] else { panic!("{:?}", found.users) };
         assert_eq!(ann.row.hash, format!("$sha256:prefix:hex$ff000102${sha}"));
         let wanted = [
@@ -228,19 +226,19 @@ mod tests {
         assert_eq!(about(ann).rules, wanted);
         assert_eq!((pump.password.as_deref(), about(pump).client_ids), (Some("secret"), vec!["pump".to_owned()]));
         assert_eq!(about(&found.clients[0]).rules, ["allow all publish \"p/%c\""]);
-        assert_eq!(about(&found.everybody[0]).rules, ["allow all subscribe \"news\""]);
+        assert_eq!(about(&found.all_clients[0]).rules, ["allow all subscribe \"news\""]);
         assert!(found.notes[0].starts_with("rules of 1 users"), "{:?}", found.notes);
     }
 
     #[test]
-    fn mistakes_without_secrets() {
+    fn errors_contain_no_secrets() {
         for (password, superuser, wanted) in [
             (secret_of(b"salt", &"ab".repeat(16)), false, "its hash is not a salted sha256"),
             (secret_of(b"salt", &"ab".repeat(32)), true, "is a superuser"),
             ("hunter2!".to_owned(), false, "not valid base64"),
         ] {
             let user = json!({ "login": "ann", "password": password, "is_superuser": superuser });
-            let told = read(&json!({ "auth_mnesia": [user] }).to_string(), None).mistakes.concat();
+            let told = read(&json!({ "auth_mnesia": [user] }).to_string(), None).errors.concat();
             assert!(told.starts_with("user 1 of `auth_mnesia`: ") && told.contains(wanted), "{told}");
         }
     }

@@ -2,28 +2,28 @@
 
 use proto::admin::ImportedIdentity;
 
-use super::found::{Found, One};
+use super::parsed::{Entry, Parsed};
 
-pub(super) fn read(text: &str) -> Found {
-    let mut found = Found::default();
+pub(super) fn read(text: &str) -> Parsed {
+    let mut found = Parsed::default();
     for (line, text) in files::lines(text) {
         let place = format!("line {line}");
         match text.split_once(':') {
             Some((name, hash)) if !hash.trim().is_empty() => {
                 let (name, hash) = (name.trim_end().to_owned(), hash.trim_start().to_owned());
-                found.users.push(One::new(place, ImportedIdentity { name, hash, ..ImportedIdentity::default() }));
+                found.users.push(Entry::new(place, ImportedIdentity { name, hash, ..ImportedIdentity::default() }));
             }
-            _ => found.mistakes.push(format!("{place}: is not `name:hash`, as mosquitto_passwd writes it")),
+            _ => found.errors.push(format!("{place}: is not `name:hash`, as mosquitto_passwd writes it")),
         }
     }
     found
 }
 
 #[test]
-fn each_line_is_a_user_or_a_mistake_with_its_number() {
+fn invalid_lines_are_reported_by_number() {
     let found = read("# mine\nann:$7$101$a$b\n\n bob : $6$a$b \nhunter2\ncarl:\n");
     let users: Vec<_> = found.users.iter().map(|one| (&*one.place, &*one.row.name, &*one.row.hash)).collect();
     assert_eq!(users, [("line 2", "ann", "$7$101$a$b"), ("line 4", "bob", "$6$a$b")]);
     let why = "is not `name:hash`, as mosquitto_passwd writes it";
-    assert_eq!(found.mistakes, [format!("line 5: {why}"), format!("line 6: {why}")]);
+    assert_eq!(found.errors, [format!("line 5: {why}"), format!("line 6: {why}")]);
 }

@@ -5,17 +5,17 @@ use std::thread::available_parallelism;
 
 use tokio::task::JoinSet;
 
-use super::found::One;
+use super::parsed::Entry;
 use crate::command::passwd::hash;
 use crate::failure::Failure;
 
 /// Hashing this many passwords takes seconds.
-const MANY: usize = 500;
+const NOTICE_THRESHOLD: usize = 500;
 
-pub(super) async fn hash_all(users: &mut [One], err: &mut dyn Write) -> Result<(), Failure> {
-    let with_password = |(at, one): (usize, &mut One)| one.password.take().map(|password| (at, password));
+pub(super) async fn hash_all(users: &mut [Entry], err: &mut dyn Write) -> Result<(), Failure> {
+    let with_password = |(at, one): (usize, &mut Entry)| one.password.take().map(|password| (at, password));
     let waiting: Vec<(usize, String)> = users.iter_mut().enumerate().filter_map(with_password).collect();
-    if waiting.len() >= MANY {
+    if waiting.len() >= NOTICE_THRESHOLD {
         writeln!(err, "hashing {} passwords: each takes about 25 ms of a core", waiting.len())?;
     }
     let together = available_parallelism().map_or(1, usize::from);

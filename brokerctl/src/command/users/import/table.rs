@@ -3,7 +3,7 @@
 
 use serde_json::Value;
 
-use super::found::Found;
+use super::parsed::Parsed;
 
 /// Each field of EMQX's format with its usual synonyms. If a header has several of them, the earliest here counts.
 const FIELDS: [&[&str]; 5] = [
@@ -14,7 +14,7 @@ const FIELDS: [&[&str]; 5] = [
     &["is_superuser", "superuser"],
 ];
 /// Columns that cannot restrict a user.
-const REMARKS: [&str; 8] = ["comment", "comments", "description", "name", "note", "notes", "remark", "remarks"];
+const IGNORED_COLUMNS: [&str; 8] = ["comment", "comments", "description", "name", "note", "notes", "remark", "remarks"];
 /// Spreadsheets choose the delimiter by the language of the machine.
 const DELIMITERS: [char; 3] = [',', ';', '\t'];
 /// There may be titles above the header.
@@ -27,7 +27,7 @@ pub(super) struct Table<'a> {
     /// From the header on.
     text: &'a str,
     /// The number of lines above the header.
-    above: u64,
+    header_offset: u64,
     delimiter: char,
 }
 
@@ -51,7 +51,7 @@ impl<'a> Table<'a> {
             if names.iter().any(|name| FIELDS[0].contains(&&**name))
                 && names.iter().filter(|it| !it.is_empty()).count() > 1
             {
-                return Some(Self { text: text.get(start..)?, above, delimiter });
+                return Some(Self { text: text.get(start..)?, header_offset: above, delimiter });
             }
             start += line.len();
         }
@@ -59,7 +59,7 @@ impl<'a> Table<'a> {
     }
 
     /// Adds the notes and errors of the table to `found`.
-    pub(super) fn rows(&self, found: &mut Found) -> Vec<Row> {
+    pub(super) fn rows(&self, found: &mut Parsed) -> Vec<Row> {
         let mut builder = csv::ReaderBuilder::new();
         let builder = builder.delimiter(self.delimiter as u8).has_headers(false).flexible(true);
         let mut records = builder.from_reader(self.text.as_bytes()).into_records().map_while(Result::ok);
@@ -67,7 +67,7 @@ impl<'a> Table<'a> {
         let fields = fields_of(&header);
         let has = |field: usize| fields.contains(&Some(FIELDS[field][0]));
         if !has(1) && !has(2) {
-            found.mistakes.push(format!("line {}: has no column `password` or `password_hash`", self.above + 1));
+            found.errors.push(format!("line {}: has no column `password` or `password_hash`", self.header_offset + 1));
             return Vec::new();
         }
         // Otherwise a space belongs to the password.
@@ -77,17 +77,17 @@ impl<'a> Table<'a> {
             let place = format!("line {}", self.line_of(&record));
             if !files::is_well_quoted(self.text_from(&record), &record, self.delimiter) {
                 found
-                    .mistakes
+                    .errors
                     .push(format!("{place}: has a quote that does not end with its value: write \"a\"\"b\" for a\"b"));
                 continue;
             }
             if record.len() != header.len() {
-                found.mistakes.push(format!("{place}: has more or fewer columns than the header"));
+                found.errors.push(format!("{place}: has more or fewer columns than the header"));
                 continue;
             }
             if is_spaced && record.iter().any(|value| value.starts_with(" \"")) {
                 found
-                    .mistakes
+                    .errors
                     .push(format!("{place}: has a space before a quote: remove the spaces between the columns"));
                 continue;
             }
@@ -123,26 +123,26 @@ impl<'a> Table<'a> {
 
     /// The parser counts the empty lines before a row as its beginning.
     fn line_of(&self, record: &csv::StringRecord) -> u64 {
-        let Some(position) = record.position() else { return self.above };
+        let Some(position) = record.position() else { return self.header_offset };
         let rest = self.text_from(record).bytes();
         let empty = rest.take_while(|byte| b"\r\n".contains(byte)).filter(|byte| *byte == b'\n').count();
-        self.above + position.line() + empty as u64
+        self.header_offset + position.line() + empty as u64
     }
 
     /// An unknown column may restrict a user, as an expiry date or a namespace does.
-    fn report_columns<'n>(&self, columns: impl Iterator<Item = (usize, &'n str)>, found: &mut Found) {
+    fn report_columns<'n>(&self, columns: impl Iterator<Item = (usize, &'n str)>, found: &mut Parsed) {
         let mut unknown = Vec::new();
         for (at, name) in columns {
-            if REMARKS.contains(&&*normalized(name)) {
+            if IGNORED_COLUMNS.contains(&&*normalized(name)) {
                 found.notes.push(format!("the column `{}` was ignored", name.trim()));
             } else {
                 let name =
                     if name.trim().is_empty() { format!("number {}", at + 1) } else { format!("`{}`", name.trim()) };
                 let why = "is unknown, and may restrict the users: delete it from the file";
-                unknown.push(format!("line {}: the column {name} {why}", self.above + 1));
+                unknown.push(format!("line {}: the column {name} {why}", self.header_offset + 1));
             }
         }
-        found.mistakes.splice(..0, unknown);
+        found.errors.splice(..0, unknown);
     }
 }
 

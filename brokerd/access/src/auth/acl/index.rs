@@ -11,7 +11,7 @@ use super::pattern::Pattern;
 const MAX_DEPTH: usize = 32;
 
 /// The number of a rule, and of a pattern within it.
-pub(in crate::auth) type Place = (u32, u32);
+pub(in crate::auth) type Position = (u32, u32);
 
 /// A trie of patterns. It only selects candidates, so it treats a placeholder as `+` and compares hashes of levels.
 #[derive(Debug)]
@@ -26,9 +26,9 @@ pub(in crate::auth) struct Index {
 #[derive(Debug, Default)]
 struct Node {
     /// The first pattern at or below this node.
-    first: Place,
+    first: Position,
     /// The patterns that end here, with or without `#`.
-    places: SmallVec<[Place; 2]>,
+    positions: SmallVec<[Position; 2]>,
     children: SmallVec<[u32; 4]>,
 }
 
@@ -38,9 +38,9 @@ impl Index {
     }
 
     /// Patterns must be added in rule order.
-    pub(in crate::auth) fn add(&mut self, place: Place, pattern: &Pattern) {
+    pub(in crate::auth) fn add(&mut self, place: Position, pattern: &Pattern) {
         let mut at = 0;
-        for level in pattern.path().take(MAX_DEPTH) {
+        for level in pattern.index_levels().take(MAX_DEPTH) {
             let (edge, nodes) = (self.edge(at, level), &mut self.nodes);
             at = *self.edges.entry(edge).or_insert_with(|| {
                 let child = nodes.len() as u32;
@@ -49,7 +49,7 @@ impl Index {
                 child
             });
         }
-        self.nodes[at as usize].places.push(place);
+        self.nodes[at as usize].positions.push(place);
     }
 
     fn edge(&self, parent: u32, level: &str) -> (u32, u64) {
@@ -57,13 +57,13 @@ impl Index {
     }
 
     /// Updates `best` if an earlier pattern satisfies `fits`.
-    pub(in crate::auth) fn find(&self, asked: &str, best: &mut Option<Place>, fits: &dyn Fn(Place) -> bool) {
+    pub(in crate::auth) fn find(&self, asked: &str, best: &mut Option<Position>, fits: &dyn Fn(Position) -> bool) {
         self.find_below(0, Some(asked), best, fits);
     }
 
-    fn find_below(&self, at: u32, asked: Option<&str>, best: &mut Option<Place>, fits: &dyn Fn(Place) -> bool) {
+    fn find_below(&self, at: u32, asked: Option<&str>, best: &mut Option<Position>, fits: &dyn Fn(Position) -> bool) {
         let node = &self.nodes[at as usize];
-        let mut earlier = node.places.iter().copied().take_while(|place| best.is_none_or(|best| *place < best));
+        let mut earlier = node.positions.iter().copied().take_while(|place| best.is_none_or(|best| *place < best));
         *best = earlier.find(|place| fits(*place)).or(*best);
         let Some(asked) = asked.filter(|_| !node.children.is_empty()) else { return };
         let (level, rest) = asked.split_once('/').map_or((asked, None), |(level, rest)| (level, Some(rest)));

@@ -1,14 +1,14 @@
 //! The rules for one user, client or network, or for everybody.
 
-use super::index::{Index, Place};
-use super::what::What;
-use super::{Action, Rule, Subject, about};
+use super::index::{Index, Position};
+use super::rule_action::RuleAction;
+use super::{Action, Rule, Subject, topic_of};
 
 /// Up to this many patterns are checked in order, because that is faster than the index.
-pub(super) const FEW: usize = 16;
+pub(super) const MAX_UNINDEXED: usize = 16;
 
 #[derive(Debug, Default)]
-pub(super) struct List {
+pub(super) struct RuleList {
     /// In file order.
     pub(super) rules: Vec<u32>,
     indexes: Option<Box<Indexes>>,
@@ -24,21 +24,23 @@ struct Indexes {
 
 impl Indexes {
     fn add(&mut self, number: u32, rule: &Rule) {
-        let index = match (rule.allows, rule.what) {
-            (false, What::Receive) => &mut self.deny_receive,
-            (false, What::Subscribe | What::All | What::Wildcards | What::Shared) => &mut self.deny_subscribe,
-            (true, _) | (false, What::Publish | What::Within | What::Exactly) => &mut self.covering,
+        let index = match (rule.allows, rule.action) {
+            (false, RuleAction::Receive) => &mut self.deny_receive,
+            (false, RuleAction::Subscribe | RuleAction::All | RuleAction::Wildcards | RuleAction::Shared) => {
+                &mut self.deny_subscribe
+            }
+            (true, _) | (false, RuleAction::Publish | RuleAction::Within | RuleAction::Exactly) => &mut self.covering,
         };
         (0..).zip(&rule.patterns).for_each(|(at, pattern)| index.add((number, at), pattern));
     }
 }
 
-impl List {
+impl RuleList {
     pub(super) fn push(&mut self, number: u32, all: &[Rule]) {
         self.rules.push(number);
         if let Some(indexes) = &mut self.indexes {
             indexes.add(number, &all[number as usize]);
-        } else if self.rules.iter().map(|number| all[*number as usize].patterns.len()).sum::<usize>() > FEW {
+        } else if self.rules.iter().map(|number| all[*number as usize].patterns.len()).sum::<usize>() > MAX_UNINDEXED {
             let [covering, deny_subscribe, deny_receive] = [false, true, true].map(Index::new);
             let indexes = self.indexes.insert(Box::new(Indexes { covering, deny_subscribe, deny_receive }));
             self.rules.iter().for_each(|number| indexes.add(*number, &all[*number as usize]));
@@ -46,20 +48,20 @@ impl List {
     }
 
     /// Updates `best` if an earlier rule of this list matches.
-    pub(super) fn find(&self, all: &[Rule], subject: &Subject<'_>, action: Action<'_>, best: &mut Option<Place>) {
+    pub(super) fn find(&self, all: &[Rule], subject: &Subject<'_>, action: Action<'_>, best: &mut Option<Position>) {
         let Some(indexes) = &self.indexes else {
             let mut earlier = self.rules.iter().take_while(|number| best.is_none_or(|best| **number < best.0));
-            let found = earlier.find(|number| all[**number as usize].decides(subject, action));
+            let found = earlier.find(|number| all[**number as usize].matches(subject, action));
             *best = found.map(|number| (*number, 0)).or(*best);
             return;
         };
-        let fits = |(number, at): Place| {
+        let fits = |(number, at): Position| {
             let rule = &all[number as usize];
-            rule.decides_by(std::slice::from_ref(&rule.patterns[at as usize]), subject, action)
+            rule.matches_any(std::slice::from_ref(&rule.patterns[at as usize]), subject, action)
         };
-        indexes.covering.find(about(action), best, &fits);
+        indexes.covering.find(topic_of(action), best, &fits);
         let denying =
             if matches!(action, Action::Receive(_)) { &indexes.deny_receive } else { &indexes.deny_subscribe };
-        denying.find(about(action), best, &fits);
+        denying.find(topic_of(action), best, &fits);
     }
 }

@@ -1,14 +1,14 @@
 //! The rules of the ACL file. The first matching rule decides. If none matches, access is denied.
 
+mod display;
 mod index;
-mod late;
 mod list;
 mod parse;
 mod pattern;
+mod rule_action;
+mod shadowed;
 #[cfg(test)]
 mod tests;
-mod text;
-mod what;
 mod words;
 
 use std::net::IpAddr;
@@ -16,15 +16,15 @@ use std::net::IpAddr;
 use brokerd_config::Network;
 use hashbrown::HashMap;
 pub(super) use index::Index;
-use list::List;
+use list::RuleList;
 pub(super) use pattern::Pattern;
-use what::What;
+use rule_action::RuleAction;
 
 use super::Action;
 
 /// Splits a rule that has already been validated into words.
-pub(super) fn words(line: &str) -> Vec<String> {
-    words::words(line).unwrap_or_default()
+pub(super) fn split_words(line: &str) -> Vec<String> {
+    words::split_words(line).unwrap_or_default()
 }
 
 pub(super) fn quoted(word: &str) -> String {
@@ -44,13 +44,13 @@ pub(super) struct Subject<'a> {
 pub(super) struct Rule {
     line: u32,
     allows: bool,
-    who: Who,
-    what: What,
+    selector: Selector,
+    action: RuleAction,
     patterns: Box<[Pattern]>,
 }
 
 #[derive(Debug, PartialEq, Eq)]
-enum Who {
+enum Selector {
     All,
     Client(Box<str>),
     /// Client ids that contain one of these characters.
@@ -60,9 +60,9 @@ enum Who {
     UserContaining(Box<str>),
 }
 
-impl Who {
+impl Selector {
     /// Checks the conditions that the index of names has not checked.
-    fn admits(&self, subject: &Subject<'_>) -> bool {
+    fn matches(&self, subject: &Subject<'_>) -> bool {
         match self {
             Self::All | Self::Client(_) | Self::User(_) => true,
             Self::ClientContaining(set) => set.chars().any(|c| subject.client_id.contains(c)),
@@ -77,32 +77,32 @@ impl Who {
 #[derive(Debug, Default)]
 pub(super) struct Acl {
     rules: Vec<Rule>,
-    by_user: HashMap<Box<str>, List>,
-    by_client: HashMap<Box<str>, List>,
-    by_network: HashMap<Network, List>,
+    by_user: HashMap<Box<str>, RuleList>,
+    by_client: HashMap<Box<str>, RuleList>,
+    by_network: HashMap<Network, RuleList>,
     /// The prefix lengths of these networks.
     prefixes: Vec<u8>,
-    others: List,
+    others: RuleList,
     /// Whether the text is empty, without even a comment.
     pub(super) is_blank: bool,
-    denies_user: Option<usize>,
+    user_deny_line: Option<usize>,
     /// The first line that denies what an earlier line allows, and that earlier line.
-    too_late: Option<(usize, usize)>,
+    shadowed_deny: Option<(usize, usize)>,
 }
 
 impl Acl {
     fn push(&mut self, rule: Rule) {
         let place = u32::try_from(self.rules.len()).unwrap_or(u32::MAX);
-        let list = match &rule.who {
-            Who::User(name) => self.by_user.entry(name.clone()).or_default(),
-            Who::Client(id) => self.by_client.entry(id.clone()).or_default(),
-            Who::Ip(network) => {
+        let list = match &rule.selector {
+            Selector::User(name) => self.by_user.entry(name.clone()).or_default(),
+            Selector::Client(id) => self.by_client.entry(id.clone()).or_default(),
+            Selector::Ip(network) => {
                 if !self.prefixes.contains(&network.length().1) {
                     self.prefixes.push(network.length().1);
                 }
                 self.by_network.entry(*network).or_default()
             }
-            Who::All | Who::ClientContaining(_) | Who::UserContaining(_) => &mut self.others,
+            Selector::All | Selector::ClientContaining(_) | Selector::UserContaining(_) => &mut self.others,
         };
         self.rules.push(rule);
         list.push(place, &self.rules);
@@ -117,32 +117,32 @@ impl Acl {
     }
 
     /// Whether any rule has no effect for clients without a user name.
-    pub(super) fn is_for_users(&self) -> bool {
-        self.rules.iter().any(Rule::is_for_users)
+    pub(super) fn has_user_rules(&self) -> bool {
+        self.rules.iter().any(Rule::needs_user_name)
     }
 
-    pub(super) const fn denies_user(&self) -> Option<usize> {
-        self.denies_user
+    pub(super) const fn user_deny_line(&self) -> Option<usize> {
+        self.user_deny_line
     }
 
-    pub(super) const fn too_late(&self) -> Option<(usize, usize)> {
-        self.too_late
+    pub(super) const fn shadowed_deny(&self) -> Option<(usize, usize)> {
+        self.shadowed_deny
     }
 
-    pub(super) fn denies_something(&self) -> bool {
+    pub(super) fn has_deny_rule(&self) -> bool {
         !self.rules.iter().all(Rule::allows)
     }
 
-    pub(super) fn allows_something(&self) -> bool {
+    pub(super) fn has_allow_rule(&self) -> bool {
         self.rules.iter().any(Rule::allows)
     }
 
     pub(super) fn allows(&self, subject: &Subject<'_>, action: Action<'_>) -> bool {
-        self.deciding(subject, action).is_some_and(Rule::allows)
+        self.first_match(subject, action).is_some_and(Rule::allows)
     }
 
     /// [`RuleAction`] defines when a rule matches.
-    pub(super) fn deciding(&self, subject: &Subject<'_>, action: Action<'_>) -> Option<&Rule> {
+    pub(super) fn first_match(&self, subject: &Subject<'_>, action: Action<'_>) -> Option<&Rule> {
         let named = [subject.user.and_then(|user| self.by_user.get(user)), self.by_client.get(subject.client_id)];
         let networks = self.prefixes.iter().map(|bits| self.by_network.get(&Network::around(subject.ip, *bits)));
         let mut best = None;
@@ -153,7 +153,7 @@ impl Acl {
 }
 
 /// The topic of a publish, or the filter of a subscription without its shared group.
-fn about<'a>(action: Action<'a>) -> &'a str {
+fn topic_of<'a>(action: Action<'a>) -> &'a str {
     match action {
         Action::Publish(topic) => topic,
         Action::Subscribe(filter) | Action::Receive(filter) => {
@@ -171,17 +171,17 @@ impl Rule {
         self.line
     }
 
-    fn is_for_users(&self) -> bool {
-        matches!(self.who, Who::User(_)) || self.patterns.iter().all(Pattern::is_of_user)
+    fn needs_user_name(&self) -> bool {
+        matches!(self.selector, Selector::User(_)) || self.patterns.iter().all(Pattern::needs_user_name)
     }
 
-    fn decides(&self, subject: &Subject<'_>, action: Action<'_>) -> bool {
-        self.decides_by(&self.patterns, subject, action)
+    fn matches(&self, subject: &Subject<'_>, action: Action<'_>) -> bool {
+        self.matches_any(&self.patterns, subject, action)
     }
 
-    fn decides_by(&self, patterns: &[Pattern], subject: &Subject<'_>, action: Action<'_>) -> bool {
-        let Some(fits) = self.what.fitting(self.allows, action) else { return false };
-        let asked = about(action);
-        self.who.admits(subject) && patterns.iter().any(|pattern| fits(pattern, subject, asked))
+    fn matches_any(&self, patterns: &[Pattern], subject: &Subject<'_>, action: Action<'_>) -> bool {
+        let Some(fits) = self.action.matcher(self.allows, action) else { return false };
+        let asked = topic_of(action);
+        self.selector.matches(subject) && patterns.iter().any(|pattern| fits(pattern, subject, asked))
     }
 }

@@ -13,25 +13,25 @@
 use brokerd_config::Network;
 
 use super::pattern::Pattern;
-use super::what::What;
-use super::words::words;
-use super::{Acl, Rule, Who};
+use super::rule_action::RuleAction;
+use super::words::split_words;
+use super::{Acl, Rule, Selector};
 use crate::auth::file::BadLine;
 
-const FORM: &str = "expected `allow|deny  user NAME|client ID|ip CIDR|all  publish|subscribe|all  FILTER...`";
+const SYNTAX_HINT: &str = "expected `allow|deny  user NAME|client ID|ip CIDR|all  publish|subscribe|all  FILTER...`";
 
 impl Acl {
     pub(in crate::auth) fn parse(text: &str) -> Result<Self, BadLine> {
         let (mut acl, mut lines) = (Self { is_blank: text.trim().is_empty(), ..Self::default() }, Vec::new());
         for (number, line) in files::lines(text) {
-            let mut rule = rule(line).map_err(|why| BadLine { line: number, why })?;
+            let mut rule = parse_rule(line).map_err(|why| BadLine { line: number, why })?;
             rule.line = u32::try_from(number).unwrap_or(u32::MAX);
-            if !rule.allows && matches!(rule.who, Who::User(_)) {
-                acl.denies_user.get_or_insert(number);
+            if !rule.allows && matches!(rule.selector, Selector::User(_)) {
+                acl.user_deny_line.get_or_insert(number);
             }
-            if acl.too_late.is_none() {
-                let before = acl.allowed_before(&rule).and_then(|place| lines.get(place));
-                acl.too_late = before.map(|before| (number, *before));
+            if acl.shadowed_deny.is_none() {
+                let before = acl.shadowing_rule(&rule).and_then(|place| lines.get(place));
+                acl.shadowed_deny = before.map(|before| (number, *before));
                 lines.push(number);
             }
             acl.push(rule);
@@ -40,40 +40,41 @@ impl Acl {
     }
 }
 
-fn rule(line: &str) -> Result<Rule, String> {
-    let words = words(line)?;
+fn parse_rule(line: &str) -> Result<Rule, String> {
+    let words = split_words(line)?;
     let mut words = words.iter().map(String::as_str);
-    let mut next = || words.next().ok_or_else(|| format!("the rule is incomplete: {FORM}"));
+    let mut next = || words.next().ok_or_else(|| format!("the rule is incomplete: {SYNTAX_HINT}"));
     let allows = match next()? {
         "allow" => true,
         "deny" => false,
         other @ ("pattern" | "topic" | "user") => {
-            return Err(format!("`{other}` is mosquitto's format, which must be rewritten: {FORM}"));
+            return Err(format!("`{other}` is mosquitto's format, which must be rewritten: {SYNTAX_HINT}"));
         }
-        other => return Err(format!("`{other}` is neither allow nor deny: {FORM}")),
+        other => return Err(format!("`{other}` is neither allow nor deny: {SYNTAX_HINT}")),
     };
     let who = match next()? {
-        "all" => Who::All,
-        "user" => Who::User(named(next()?)?),
-        "client" => Who::Client(named(next()?)?),
-        "user-containing" => Who::UserContaining(named(next()?)?),
-        "client-containing" => Who::ClientContaining(named(next()?)?),
+        "all" => Selector::All,
+        "user" => Selector::User(parse_name(next()?)?),
+        "client" => Selector::Client(parse_name(next()?)?),
+        "user-containing" => Selector::UserContaining(parse_name(next()?)?),
+        "client-containing" => Selector::ClientContaining(parse_name(next()?)?),
         "ip" => {
             let range = next()?;
             let why = || format!("`{range}` is not an address or a network, as in 10.0.0.0/8");
-            Who::Ip(Network::parse(range).ok_or_else(why)?)
+            Selector::Ip(Network::parse(range).ok_or_else(why)?)
         }
-        other => return Err(format!("`{other}` is not one of user, client, ip and all: {FORM}")),
+        other => return Err(format!("`{other}` is not one of user, client, ip and all: {SYNTAX_HINT}")),
     };
     let what = next()?;
-    let what = What::parse(what).ok_or_else(|| format!("`{what}` is not one of publish, subscribe and all: {FORM}"))?;
+    let what = RuleAction::parse(what)
+        .ok_or_else(|| format!("`{what}` is not one of publish, subscribe and all: {SYNTAX_HINT}"))?;
     let patterns = words.map(Pattern::parse).collect::<Result<Box<[_]>, _>>()?;
     if patterns.is_empty() {
-        return Err(format!("the rule has no topic filter: {FORM}"));
+        return Err(format!("the rule has no topic filter: {SYNTAX_HINT}"));
     }
-    Ok(Rule { line: 0, allows, who, what, patterns })
+    Ok(Rule { line: 0, allows, selector: who, action: what, patterns })
 }
 
-fn named(name: &str) -> Result<Box<str>, String> {
-    if name.is_empty() { Err(format!("the name is empty: {FORM}")) } else { Ok(name.into()) }
+fn parse_name(name: &str) -> Result<Box<str>, String> {
+    if name.is_empty() { Err(format!("the name is empty: {SYNTAX_HINT}")) } else { Ok(name.into()) }
 }

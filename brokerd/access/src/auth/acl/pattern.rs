@@ -15,7 +15,7 @@ const USER: &str = "%u";
 #[derive(Debug)]
 pub(in crate::auth) struct Pattern {
     levels: Box<[Level]>,
-    has_values: bool,
+    has_placeholders: bool,
 }
 
 #[derive(Debug, PartialEq, Eq)]
@@ -53,7 +53,7 @@ impl Pattern {
         };
         let levels = text.split('/').map(level).collect::<Result<Box<[_]>, _>>()?;
         let has_values = levels.iter().any(|level| matches!(level, Level::ClientId | Level::User));
-        Ok(Self { levels, has_values })
+        Ok(Self { levels, has_placeholders: has_values })
     }
 
     /// A filter in which nothing is a placeholder.
@@ -64,7 +64,7 @@ impl Pattern {
             _ => Level::Literal(level.into()),
         };
         mqtt::topic::valid_filter(text)
-            .then(|| Self { levels: text.split('/').map(level).collect(), has_values: false })
+            .then(|| Self { levels: text.split('/').map(level).collect(), has_placeholders: false })
     }
 
     /// Whether this pattern matches every topic that `filter` matches. A topic name is a filter that matches only
@@ -124,7 +124,7 @@ impl Pattern {
     }
 
     /// The levels without a last `#`, and with `+` for each placeholder.
-    pub(super) fn path(&self) -> impl Iterator<Item = &str> {
+    pub(super) fn index_levels(&self) -> impl Iterator<Item = &str> {
         self.levels.iter().map_while(|level| match level {
             Level::Literal(text) => Some(&**text),
             Level::Any | Level::ClientId | Level::User => Some("+"),
@@ -133,7 +133,7 @@ impl Pattern {
     }
 
     /// Whether the pattern matches nothing for a client without a user name.
-    pub(super) fn is_of_user(&self) -> bool {
+    pub(super) fn needs_user_name(&self) -> bool {
         self.levels.contains(&Level::User)
     }
 
@@ -145,7 +145,7 @@ impl Pattern {
     /// client with the id `#` could access everything (CVE-2017-7650), and one with the id `$SYS` the broker's own
     /// topics.
     fn is_usable(&self, subject: &Subject<'_>) -> bool {
-        if !self.has_values {
+        if !self.has_placeholders {
             return true;
         }
         self.levels.iter().enumerate().all(|(at, level)| match level {

@@ -7,9 +7,9 @@ use proptest::prelude::*;
 
 use super::*;
 
-const ANN: Subject<'static> = who("c1", Some("ann"));
+const ANN: Subject<'static> = client("c1", Some("ann"));
 
-const fn who<'a>(client_id: &'a str, user: Option<&'a str>) -> Subject<'a> {
+const fn client<'a>(client_id: &'a str, user: Option<&'a str>) -> Subject<'a> {
     Subject { client_id, user, ip: IpAddr::V4(std::net::Ipv4Addr::LOCALHOST) }
 }
 
@@ -17,94 +17,99 @@ fn acl(text: &str) -> Acl {
     Acl::parse(text).unwrap_or_else(|bad| panic!("refused: {bad}"))
 }
 
-fn publishes(text: &str, subject: Subject<'_>, topic: &str) -> bool {
+fn may_publish(text: &str, subject: Subject<'_>, topic: &str) -> bool {
     acl(text).allows(&subject, Action::Publish(topic))
 }
 
-fn subscribes(text: &str, subject: Subject<'_>, filter: &str) -> bool {
+fn may_subscribe(text: &str, subject: Subject<'_>, filter: &str) -> bool {
     acl(text).allows(&subject, Action::Subscribe(filter))
 }
 
 #[test]
 fn an_empty_file_denies_everything() {
     for text in ["", "\n\n", "# nothing but a comment\n  # and another"] {
-        assert!(!publishes(text, ANN, "a") && !subscribes(text, ANN, "a"), "{text:?}");
+        assert!(!may_publish(text, ANN, "a") && !may_subscribe(text, ANN, "a"), "{text:?}");
     }
 }
 
 #[test]
 fn the_first_rule_that_matches_decides() {
     let text = "allow user ann publish a/b\ndeny all publish a/#\nallow all all #";
-    assert!(publishes(text, ANN, "a/b"));
-    assert!(!publishes(text, ANN, "a/c"));
-    assert!(!publishes(text, who("c1", Some("bob")), "a/b"));
-    assert!(publishes(text, ANN, "c"));
+    assert!(may_publish(text, ANN, "a/b"));
+    assert!(!may_publish(text, ANN, "a/c"));
+    assert!(!may_publish(text, client("c1", Some("bob")), "a/b"));
+    assert!(may_publish(text, ANN, "c"));
 }
 
 #[test]
-fn a_rule_is_for_its_user_client_or_address_and_for_its_action() {
+fn rule_applies_to_its_selector_and_action() {
     let text = "allow client c1 publish c\nallow ip 127.0.0.0/8 publish i\nallow ip 10.0.0.0/8 publish x\n\
                 allow user \"ann b\" publish u \"two words\"\nallow all subscribe s";
-    let ann = who("c1", Some("ann b"));
+    let ann = client("c1", Some("ann b"));
     for (topic, allowed) in [("c", true), ("i", true), ("x", false), ("u", true), ("two words", true), ("s", false)] {
-        assert_eq!(publishes(text, ann, topic), allowed, "{topic}");
+        assert_eq!(may_publish(text, ann, topic), allowed, "{topic}");
     }
-    assert!(!publishes(text, who("c2", None), "c") && !publishes(text, who("c2", None), "u"));
-    assert!(subscribes(text, who("c2", None), "s") && !subscribes(text, ann, "c"));
+    assert!(!may_publish(text, client("c2", None), "c") && !may_publish(text, client("c2", None), "u"));
+    assert!(may_subscribe(text, client("c2", None), "s") && !may_subscribe(text, ann, "c"));
 }
 
 #[test]
-fn a_subscription_needs_a_rule_that_covers_all_of_it() {
+fn allow_must_cover_the_whole_filter() {
     let text = "allow all subscribe a/+ b/#";
     for filter in ["a/x", "a/+", "b", "b/#", "b/+/c", "$share/g/a/x"] {
-        assert!(subscribes(text, ANN, filter), "{filter}");
+        assert!(may_subscribe(text, ANN, filter), "{filter}");
     }
     for filter in ["#", "a/#", "+/x", "a", "a/x/y", "+", "+/#", "$share/g/#", "$share/g/a/#"] {
-        assert!(!subscribes(text, ANN, filter), "{filter}");
+        assert!(!may_subscribe(text, ANN, filter), "{filter}");
     }
 }
 
 #[test]
-fn a_subscription_that_touches_what_is_denied_is_denied() {
+fn filter_overlapping_a_deny_is_denied() {
     let text = "allow all subscribe secret/public\ndeny all subscribe secret/#\nallow all subscribe #";
     for (filter, allowed) in
         [("secret/public", true), ("secret/x", false), ("#", false), ("+/x", false), ("+", false), ("x/#", true)]
     {
-        assert_eq!(subscribes(text, ANN, filter), allowed, "{filter}");
+        assert_eq!(may_subscribe(text, ANN, filter), allowed, "{filter}");
     }
 }
 
 #[test]
 fn a_leading_wildcard_does_not_reach_system_topics() {
-    assert!(!subscribes("allow all subscribe #", ANN, "$SYS/#"));
-    assert!(!publishes("allow all publish +/x", ANN, "$x/x"));
-    assert!(subscribes("allow all subscribe $SYS/#", ANN, "$SYS/broker/uptime"));
-    assert!(subscribes("deny all subscribe $SYS/#\nallow all subscribe #", ANN, "#"), "`#` has no system topics in it");
+    assert!(!may_subscribe("allow all subscribe #", ANN, "$SYS/#"));
+    assert!(!may_publish("allow all publish +/x", ANN, "$x/x"));
+    assert!(may_subscribe("allow all subscribe $SYS/#", ANN, "$SYS/broker/uptime"));
+    assert!(
+        may_subscribe("deny all subscribe $SYS/#\nallow all subscribe #", ANN, "#"),
+        "`#` has no system topics in it"
+    );
 }
 
 #[test]
 fn client_id_and_user_name_are_one_literal_level() {
     let text = "allow all all c/%c/# u/%u";
-    assert!(publishes(text, ANN, "c/c1/x") && publishes(text, ANN, "u/ann") && subscribes(text, ANN, "c/c1/#"));
-    assert!(!publishes(text, ANN, "c/c2/x") && !publishes(text, ANN, "u/bob") && !subscribes(text, ANN, "c/+/x"));
-    assert!(!publishes(text, who("c1", None), "u/ann") && !publishes(text, who("c1", None), "u/"));
-    assert!(!publishes(text, who("%c", Some("%u")), "c/c1/x"));
+    assert!(may_publish(text, ANN, "c/c1/x") && may_publish(text, ANN, "u/ann") && may_subscribe(text, ANN, "c/c1/#"));
+    assert!(
+        !may_publish(text, ANN, "c/c2/x") && !may_publish(text, ANN, "u/bob") && !may_subscribe(text, ANN, "c/+/x")
+    );
+    assert!(!may_publish(text, client("c1", None), "u/ann") && !may_publish(text, client("c1", None), "u/"));
+    assert!(!may_publish(text, client("%c", Some("%u")), "c/c1/x"));
 }
 
 #[test]
 fn unsafe_names_match_no_placeholder() {
     let text = "allow all all %c/# x/%c x/%u";
     for name in ["+", "#", "a/b", "a+", "a#", "/", "a\0"] {
-        let subject = who(name, Some(name));
+        let subject = client(name, Some(name));
         for asked in
             ["#", "+", "+/x", "x/#", "x/+", "a/b", "x/a/b", "x/a\0", &*format!("x/{name}"), &*format!("{name}/x")]
         {
-            assert!(!subscribes(text, subject, asked), "client id {name:?} may subscribe to {asked:?}");
-            assert!(!publishes(text, subject, asked), "client id {name:?} may publish to {asked:?}");
+            assert!(!may_subscribe(text, subject, asked), "client id {name:?} may subscribe to {asked:?}");
+            assert!(!may_publish(text, subject, asked), "client id {name:?} may publish to {asked:?}");
         }
     }
-    assert!(!subscribes(text, who("$SYS", None), "$SYS/#"), "a client may call itself $SYS");
-    assert!(subscribes(text, who("$SYS", None), "x/$SYS"));
+    assert!(!may_subscribe(text, client("$SYS", None), "$SYS/#"), "a client may call itself $SYS");
+    assert!(may_subscribe(text, client("$SYS", None), "x/$SYS"));
 }
 
 /// CVE-2026-44838: another broker inserted client ids into a regular expression.
@@ -112,32 +117,32 @@ fn unsafe_names_match_no_placeholder() {
 fn regex_characters_are_literal() {
     let text = "allow all all c/%c u/%u";
     for name in [".*", "c.", "c1|c2", "(c2)?", "[a-z]", "^c2$", "\\w*", "c2|", "%c", "$0"] {
-        let subject = who(name, Some(name));
+        let subject = client(name, Some(name));
         for other in ["c/c2", "u/c2", "c/", "c/c1|c2x", "u/x"] {
-            assert!(!publishes(text, subject, other), "client id {name:?} may publish to {other:?}");
-            assert!(!subscribes(text, subject, other), "client id {name:?} may subscribe to {other:?}");
+            assert!(!may_publish(text, subject, other), "client id {name:?} may publish to {other:?}");
+            assert!(!may_subscribe(text, subject, other), "client id {name:?} may subscribe to {other:?}");
         }
-        assert!(publishes(text, subject, &format!("c/{name}")) && publishes(text, subject, &format!("u/{name}")));
+        assert!(may_publish(text, subject, &format!("c/{name}")) && may_publish(text, subject, &format!("u/{name}")));
     }
 }
 
 #[test]
-fn what_a_word_may_have_in_it_is_taken_as_it_stands() {
+fn special_characters_in_words_are_literal() {
     let text =
         "allow user \"a,b 'c'\" all \"x,y\" \"*\" o'clock # $SYS/#\n  # comment\n\u{a0}\nallow\u{a0}all\tall it's/#";
     assert_eq!(acl(text).len(), 2);
-    let subject = who("x", Some("a,b 'c'"));
+    let subject = client("x", Some("a,b 'c'"));
     assert!(
-        publishes(text, subject, "x,y")
-            && publishes(text, subject, "*")
-            && publishes(text, subject, "o'clock")
-            && subscribes(text, subject, "$SYS/a")
+        may_publish(text, subject, "x,y")
+            && may_publish(text, subject, "*")
+            && may_publish(text, subject, "o'clock")
+            && may_subscribe(text, subject, "$SYS/a")
     );
-    assert!(publishes(text, who("x", None), "it's/x") && !publishes(text, who("x", None), "x,y"));
+    assert!(may_publish(text, client("x", None), "it's/x") && !may_publish(text, client("x", None), "x,y"));
 }
 
 #[test]
-fn a_file_with_one_wrong_line_is_refused_with_its_number() {
+fn invalid_line_is_reported_with_its_number() {
     for (line, wanted) in [
         ("permit all all #", "neither allow nor deny"),
         ("topic readwrite a/#", "mosquitto's format"),
@@ -198,26 +203,30 @@ fn shadowed_deny_names_both_lines() {
         ("allow all all u/%u\ndeny all all u/+", None),
         ("deny all all a\nallow all all #", None),
     ] {
-        assert_eq!(acl(text).too_late(), told, "{text}");
+        assert_eq!(acl(text).shadowed_deny(), told, "{text}");
     }
-    assert_eq!(acl(include_str!("../../../../../config/acl.conf.example")).too_late(), None);
+    assert_eq!(acl(include_str!("../../../../../config/acl.conf.example")).shadowed_deny(), None);
 }
 
 #[test]
-fn the_shipped_example_says_what_its_comments_say() {
+fn example_file_matches_its_comments() {
     let example = include_str!("../../../../../config/acl.conf.example");
-    let sensor = who("sensor-7", Some("sensor"));
+    let sensor = client("sensor-7", Some("sensor"));
     assert!(
-        publishes(example, sensor, "devices/sensor-7/temperature") && subscribes(example, sensor, "devices/sensor-7/#")
+        may_publish(example, sensor, "devices/sensor-7/temperature")
+            && may_subscribe(example, sensor, "devices/sensor-7/#")
     );
-    assert!(!publishes(example, sensor, "devices/sensor-8/temperature") && !subscribes(example, sensor, "devices/#"));
-    assert!(subscribes(example, who("x", Some("dashboard")), "$share/g/devices/+/temperature"));
-    assert!(!subscribes(example, who("x", Some("dashboard")), "devices/+/secret"));
-    assert!(!subscribes(example, who("x", Some("dashboard")), "devices/#"));
     assert!(
-        subscribes(example, who("x", Some("admin")), "#") && publishes(example, who("x", Some("admin")), "anything")
+        !may_publish(example, sensor, "devices/sensor-8/temperature") && !may_subscribe(example, sensor, "devices/#")
     );
-    assert!(subscribes(example, ANN, "$SYS/broker/uptime") && !subscribes(example, ANN, "#"));
+    assert!(may_subscribe(example, client("x", Some("dashboard")), "$share/g/devices/+/temperature"));
+    assert!(!may_subscribe(example, client("x", Some("dashboard")), "devices/+/secret"));
+    assert!(!may_subscribe(example, client("x", Some("dashboard")), "devices/#"));
+    assert!(
+        may_subscribe(example, client("x", Some("admin")), "#")
+            && may_publish(example, client("x", Some("admin")), "anything")
+    );
+    assert!(may_subscribe(example, ANN, "$SYS/broker/uptime") && !may_subscribe(example, ANN, "#"));
 }
 
 /// Topics of up to four levels. Their levels are the letters of the filters, a letter that no filter has, and two
@@ -242,9 +251,9 @@ fn filter() -> impl Strategy<Value = String> {
 }
 
 /// Client id `a` and user `b`, so that placeholders stand for letters of the alphabet.
-const AB: Subject<'static> = who("a", Some("b"));
+const CLIENT_A_USER_B: Subject<'static> = client("a", Some("b"));
 
-fn templated(filter: &str, by_value: bool) -> String {
+fn with_placeholders(filter: &str, by_value: bool) -> String {
     let level = |level| match level {
         "a" if by_value => "%c",
         "b" if by_value => "%u",
@@ -257,14 +266,14 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(1000))]
 
     #[test]
-    fn cover_and_overlap_are_what_brute_force_says(p in filter(), f in filter(), by_value: bool) {
-        let pattern = Pattern::parse(&templated(&p, by_value)).unwrap();
+    fn cover_and_overlap_match_brute_force(p in filter(), f in filter(), by_value: bool) {
+        let pattern = Pattern::parse(&with_placeholders(&p, by_value)).unwrap();
         let matched: Vec<_> = TOPICS.iter().filter(|it| topic::matches(&f, it)).collect();
         let all = matched.iter().all(|it| topic::matches(&p, it));
         let any = matched.iter().any(|it| topic::matches(&p, it));
         prop_assert!(!matched.is_empty(), "{} matches nothing", f);
-        prop_assert_eq!(pattern.covers(&AB, &f), all, "{} covers {}", p, f);
-        prop_assert_eq!(pattern.overlaps(&AB, &f), any, "{} overlaps {}", p, f);
+        prop_assert_eq!(pattern.covers(&CLIENT_A_USER_B, &f), all, "{} covers {}", p, f);
+        prop_assert_eq!(pattern.overlaps(&CLIENT_A_USER_B, &f), any, "{} overlaps {}", p, f);
     }
 
     #[test]
@@ -275,19 +284,19 @@ proptest! {
         let line = |(allows, pattern, by_value, who): &(bool, String, bool, usize)| {
             let verdict = if *allows { "allow" } else { "deny" };
             let who = ["all", "user b", "client a", "ip 127.0.0.1"][*who];
-            format!("{verdict} {who} subscribe {}\n", templated(pattern, *by_value))
+            format!("{verdict} {who} subscribe {}\n", with_placeholders(pattern, *by_value))
         };
         let text: String = rules.iter().map(line).collect();
         let acl = acl(&text);
-        if acl.allows(&AB, Action::Subscribe(&f)) {
+        if acl.allows(&CLIENT_A_USER_B, Action::Subscribe(&f)) {
             for one in TOPICS.iter().filter(|it| topic::matches(&f, it)) {
-                prop_assert!(acl.allows(&AB, Action::Subscribe(one)), "{} is allowed, {} is not, by\n{}", f, one, text);
+                prop_assert!(acl.allows(&CLIENT_A_USER_B, Action::Subscribe(one)), "{} is allowed, {} is not, by\n{}", f, one, text);
             }
         }
     }
 
     #[test]
-    fn rules_found_by_name_are_those_a_walk_through_the_file_finds(
+    fn lookup_by_name_matches_linear_scan(
         rules in prop::collection::vec((any::<bool>(), 0..6_usize, filter()), 0..12),
         asked in filter(),
     ) {
@@ -296,27 +305,27 @@ proptest! {
             format!("{} {} all {pattern}\n", if *allows { "allow" } else { "deny" }, WHO[*who])
         };
         let acl = acl(&rules.iter().map(line).collect::<String>());
-        let concerns = |rule: &&Rule| !matches!(&rule.who, Who::User(name) | Who::Client(name) if &**name == "x");
+        let concerns = |rule: &&Rule| !matches!(&rule.selector, Selector::User(name) | Selector::Client(name) if &**name == "x");
         let action = Action::Subscribe(&asked);
-        let walked = acl.rules.iter().filter(concerns).find(|rule| rule.decides(&AB, action));
-        prop_assert_eq!(acl.allows(&AB, action), walked.is_some_and(|rule| rule.allows));
+        let walked = acl.rules.iter().filter(concerns).find(|rule| rule.matches(&CLIENT_A_USER_B, action));
+        prop_assert_eq!(acl.allows(&CLIENT_A_USER_B, action), walked.is_some_and(|rule| rule.allows));
     }
 
     #[test]
     fn index_finds_the_first_rule_of_the_file(
-        rules in prop::collection::vec((any::<bool>(), 0..3_usize, 0..8_usize, filter(), filter(), any::<bool>()), 1..4 * list::FEW),
+        rules in prop::collection::vec((any::<bool>(), 0..3_usize, 0..8_usize, filter(), filter(), any::<bool>()), 1..4 * list::MAX_UNINDEXED),
         asked in filter(),
     ) {
         const WHO: [&str; 3] = ["all", "user b", "ip 127.0.0.0/8"];
         let whats: Vec<_> = "publish subscribe all receive subscribe-within subscribe-exactly subscribe-wildcards subscribe-shared".split(' ').collect();
         let lines = rules.iter().map(|(allows, who, what, first, second, by_value)| {
-            format!("{} {} {} \"{first}\" \"{}\"\n", if *allows { "allow" } else { "deny" }, WHO[*who], whats[*what], templated(second, *by_value))
+            format!("{} {} {} \"{first}\" \"{}\"\n", if *allows { "allow" } else { "deny" }, WHO[*who], whats[*what], with_placeholders(second, *by_value))
         });
         let acl = acl(&lines.collect::<String>());
         let (topic, shared) = (asked.replace('+', "a").replace('#', "b"), format!("$share/g/{asked}"));
         for action in [Action::Publish(&topic), Action::Subscribe(&asked), Action::Subscribe(&shared), Action::Receive(&asked)] {
-            let walked = acl.rules.iter().find(|rule| rule.decides(&AB, action));
-            prop_assert_eq!(acl.deciding(&AB, action).map(Rule::line), walked.map(Rule::line), "{:?}", action);
+            let walked = acl.rules.iter().find(|rule| rule.matches(&CLIENT_A_USER_B, action));
+            prop_assert_eq!(acl.first_match(&CLIENT_A_USER_B, action).map(Rule::line), walked.map(Rule::line), "{:?}", action);
         }
     }
 

@@ -3,12 +3,13 @@
 //! `deny` would deny nothing.
 
 /// Characters that surround or follow a word in other notations.
-const MARKS: [char; 17] = ['\'', '`', '´', '‘', '’', '‚', '‛', '“', '”', '„', '«', '»', '[', ']', '(', ')', ';'];
+const FOREIGN_DELIMITERS: [char; 17] =
+    ['\'', '`', '´', '‘', '’', '‚', '‛', '“', '”', '„', '«', '»', '[', ']', '(', ')', ';'];
 
-const BEFORE_FILTERS: usize = 3;
-const WHO: usize = 2;
+const FIRST_FILTER_INDEX: usize = 3;
+const NAME_INDEX: usize = 2;
 
-pub(super) fn words(line: &str) -> Result<Vec<String>, String> {
+pub(super) fn split_words(line: &str) -> Result<Vec<String>, String> {
     let mut words: Vec<String> = Vec::new();
     let mut rest = line.trim_start();
     while !rest.is_empty() {
@@ -16,12 +17,15 @@ pub(super) fn words(line: &str) -> Result<Vec<String>, String> {
             Some(quoted) => unquote(quoted)?,
             None => {
                 let (word, after) = rest.split_at(rest.find(char::is_whitespace).unwrap_or(rest.len()));
-                if words.len() >= BEFORE_FILTERS && begins_comment(word, after.trim_start()) {
+                if words.len() >= FIRST_FILTER_INDEX && begins_comment(word, after.trim_start()) {
                     let why = "put the comment on its own line: within a rule, `#` is the filter for all topics";
                     return Err(format!("`{word}`: {why}"));
                 }
-                check(word)?;
-                if words.len() == WHO && is_pattern(word) && matches!(words[WHO - 1].as_str(), "client" | "user") {
+                check_unquoted(word)?;
+                if words.len() == NAME_INDEX
+                    && is_pattern(word)
+                    && matches!(words[NAME_INDEX - 1].as_str(), "client" | "user")
+                {
                     let why = "rules name a single client or user, not a pattern: if this is a name, put it in double \
                                quotes";
                     return Err(format!("`{word}`: {why}"));
@@ -30,7 +34,7 @@ pub(super) fn words(line: &str) -> Result<Vec<String>, String> {
             }
         };
         if after.starts_with(',') {
-            return Err(parted(","));
+            return Err(separator_hint(","));
         }
         if !(after.is_empty() || after.starts_with(char::is_whitespace)) {
             return Err("a quote is in the middle of a word".into());
@@ -54,14 +58,14 @@ fn begins_comment(word: &str, after: &str) -> bool {
     (is_mark && !after.is_empty() && !after.starts_with(['$', '"'])) || (word.starts_with('#') && word.len() > 1)
 }
 
-fn parted(mark: &str) -> String {
+fn separator_hint(mark: &str) -> String {
     format!(
         "separate names and filters by spaces only: remove `{mark}`, or put the name or filter that contains it in \
          double quotes"
     )
 }
 
-fn check(word: &str) -> Result<(), String> {
+fn check_unquoted(word: &str) -> Result<(), String> {
     if word.contains('"') {
         return Err("a quote is in the middle of a word".into());
     }
@@ -71,9 +75,10 @@ fn check(word: &str) -> Result<(), String> {
         return Err(format!("`{word}`: {why}"));
     }
     let mark = if word.contains(',') { Some(',') } else { None };
-    let at_an_end = || word.chars().next().into_iter().chain(word.chars().last()).find(|c| MARKS.contains(c));
+    let at_an_end =
+        || word.chars().next().into_iter().chain(word.chars().last()).find(|c| FOREIGN_DELIMITERS.contains(c));
     match mark.or_else(at_an_end) {
-        Some(mark) => Err(format!("`{word}`: {}", parted(mark.encode_utf8(&mut [0; 4])))),
+        Some(mark) => Err(format!("`{word}`: {}", separator_hint(mark.encode_utf8(&mut [0; 4])))),
         None => Ok(()),
     }
 }

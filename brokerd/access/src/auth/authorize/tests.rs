@@ -7,13 +7,13 @@ use proptest::prelude::*;
 use super::*;
 use crate::auth::acl::Acl;
 
-const WHO: [&str; 6] = ["all", "user ann", "user bob", "client c", "client d", "ip 10.0.0.0/8"];
-const WHAT: [&str; 3] = ["publish", "subscribe", "all"];
+const SELECTORS: [&str; 6] = ["all", "user ann", "user bob", "client c", "client d", "ip 10.0.0.0/8"];
+const ACTIONS: [&str; 3] = ["publish", "subscribe", "all"];
 const FILTERS: [&str; 8] = ["a", "a/b", "a/+", "a/#", "#", "b/%u", "%c/#", "+ b"];
-const ASKED: [&str; 8] = ["a", "a/b", "b/ann", "c/x", "b", "$SYS/x", "a/+", "#"];
+const REQUESTED_TOPICS: [&str; 8] = ["a", "a/b", "b/ann", "c/x", "b", "$SYS/x", "a/+", "#"];
 
-fn rules(text: &str) -> Rules {
-    Rules { acl: Some(Acl::parse(text).unwrap().into()), ..Rules::default() }
+fn policy(text: &str) -> Policy {
+    Policy { acl: Some(Acl::parse(text).unwrap().into()), ..Policy::default() }
 }
 
 proptest! {
@@ -26,17 +26,17 @@ proptest! {
         is_near: bool,
     ) {
         let line = |(allows, who, what, filter): &(bool, usize, usize, usize)| {
-            format!("{} {} {} {}", if *allows { "allow" } else { "deny" }, WHO[*who], WHAT[*what], FILTERS[*filter])
+            format!("{} {} {} {}", if *allows { "allow" } else { "deny" }, SELECTORS[*who], ACTIONS[*what], FILTERS[*filter])
         };
         let lines: Vec<String> = lines.iter().map(line).collect();
-        let (user, asked) = (["ann", "bob", ""][user], ASKED[asked]);
+        let (user, asked) = (["ann", "bob", ""][user], REQUESTED_TOPICS[asked]);
         let action = if publishes { Action::Publish(asked) } else { Action::Subscribe(asked) };
         let address: IpAddr = if is_near { "10.1.2.3" } else { "192.0.2.1" }.parse().unwrap();
-        let explain = |lines: &[String]| rules(&lines.join("\n")).explain("c", user, address, action);
+        let explain = |lines: &[String]| policy(&lines.join("\n")).explain("c", user, address, action);
 
         let explained = explain(&lines);
         let principal = if user.is_empty() { Principal::Anonymous } else { Principal::User(user.into()) };
-        let answer = rules(&lines.join("\n")).authorize("c", &Identity::new(principal, address), action);
+        let answer = policy(&lines.join("\n")).authorize("c", &Identity::new(principal, address), action);
         prop_assert_eq!(explained.is_allowed, answer);
         match &explained.rule {
             Some(rule) => {
@@ -52,20 +52,20 @@ proptest! {
 }
 
 #[test]
-fn where_there_are_no_rules_it_says_so() {
-    let free = Rules::default().explain("", "", [127, 0, 0, 1].into(), Action::Publish("a"));
+fn explanation_reports_missing_rules() {
+    let free = Policy::default().explain("", "", [127, 0, 0, 1].into(), Action::Publish("a"));
     assert!(free.is_allowed && free.rule.is_none() && free.why.contains("auth.acl_file"));
-    let system = Rules::default().explain("", "", [127, 0, 0, 1].into(), Action::Publish("$SYS/a"));
+    let system = Policy::default().explain("", "", [127, 0, 0, 1].into(), Action::Publish("$SYS/a"));
     assert!(!system.is_allowed && system.why.contains("$SYS"));
 }
 
-fn subscribes(text: &str, filter: &str) -> bool {
+fn may_subscribe(text: &str, filter: &str) -> bool {
     let ann = Identity::new(Principal::User("ann".into()), [127, 0, 0, 1].into());
-    rules(text).authorize("c", &ann, Action::Subscribe(filter))
+    policy(text).authorize("c", &ann, Action::Subscribe(filter))
 }
 
 #[test]
-fn rules_about_filters() {
+fn subscribe_and_receive_actions_match_filters() {
     for (rule, filter, allowed) in [
         ("deny all subscribe-within a/x", "a/#", true),
         ("deny all subscribe-within a/+", "a/x", false),
@@ -81,10 +81,10 @@ fn rules_about_filters() {
         ("allow all receive a/+\ndeny all receive #", "a/x", true),
         ("allow all receive a/+\ndeny all receive #", "a/#", false),
     ] {
-        assert_eq!(subscribes(&format!("{rule}\nallow all subscribe #"), filter), allowed, "{rule}: {filter}");
+        assert_eq!(may_subscribe(&format!("{rule}\nallow all subscribe #"), filter), allowed, "{rule}: {filter}");
     }
-    assert!(!subscribes("allow all receive #", "a"), "to be sent something is no right to subscribe");
-    let explained = rules("allow all subscribe #\ndeny all receive a").explain(
+    assert!(!may_subscribe("allow all receive #", "a"), "to be sent something is no right to subscribe");
+    let explained = policy("allow all subscribe #\ndeny all receive a").explain(
         "c",
         "",
         [127, 0, 0, 1].into(),

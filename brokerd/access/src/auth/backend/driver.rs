@@ -3,7 +3,7 @@
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use brokerd_base::http_client::{self, Kept, Question};
+use brokerd_base::http_client::{self, HttpPool, HttpRequest};
 use brokerd_config::{self as config, AuthBackend, AuthBody, AuthService, AuthTarget, BackendKind};
 use bytes::Bytes;
 use hyper::StatusCode;
@@ -13,10 +13,10 @@ use rustls::ClientConfig;
 use serde_json::{Map, Value};
 use store::lookup::{Cell, Database, Lookup, LookupError, Query, Rows};
 
-use super::values::Values;
+use super::values::Placeholders;
 use crate::auth::file::AccessError;
 
-const MAX_ANSWER: usize = 64 << 10;
+const MAX_RESPONSE_SIZE: usize = 64 << 10;
 
 /// Not `Debug`, because it may contain a password.
 #[derive(Clone, PartialEq, Eq, Hash)]
@@ -38,7 +38,7 @@ pub(in crate::auth) enum Reply {
 #[derive(Default, PartialEq, Eq)]
 pub(super) struct Secrets {
     /// The password of a database, or the value of `${secret}`.
-    word: Option<String>,
+    secret: Option<String>,
     headers: Vec<(String, String)>,
     /// Certificates and keys, only to notice a change.
     tls: Vec<Option<Vec<u8>>>,
@@ -50,11 +50,11 @@ pub(super) struct Driver {
 }
 
 enum Connections {
-    Http { tls: Option<Arc<ClientConfig>>, idle: Kept },
+    Http { tls: Option<Arc<ClientConfig>>, idle: HttpPool },
     Database(Lookup),
 }
 
-fn wrong(settings: &AuthBackend, why: String) -> AccessError {
+fn backend_error(settings: &AuthBackend, why: String) -> AccessError {
     AccessError::Backend { section: settings.kind.section(settings.role), why }
 }
 
@@ -64,7 +64,7 @@ impl Secrets {
             // A value that is not a path may be the secret itself, so it is not shown.
             let is_path = path.is_absolute() || path.exists();
             let shown = if is_path { format!(" = `{}`", path.display()) } else { String::new() };
-            wrong(settings, format!("{key}{shown}: {why}"))
+            backend_error(settings, format!("{key}{shown}: {why}"))
         };
         let word = |key: &str, path: &Option<PathBuf>| {
             let read =
@@ -90,14 +90,14 @@ impl Secrets {
             }
         };
         let tls = tls.into_iter().map(|path| path.is_file().then(|| std::fs::read(path).ok()).flatten()).collect();
-        Ok(Self { word, headers: headers.unwrap_or_default(), tls })
+        Ok(Self { secret: word, headers: headers.unwrap_or_default(), tls })
     }
 }
 
 impl Driver {
     pub(super) fn new(settings: &AuthBackend, secrets: Secrets) -> Result<Self, AccessError> {
         let database = |address: &str, name: String, user: Option<String>, tls_ca: Option<PathBuf>, query: Query| {
-            let (password, timeout) = (secrets.word.clone(), settings.timeout);
+            let (password, timeout) = (secrets.secret.clone(), settings.timeout);
             let database = Database { address: address.to_owned(), name, user, password, tls_ca, timeout };
             Lookup::new(&database, query).map(Connections::Database)
         };
@@ -105,7 +105,7 @@ impl Driver {
             AuthTarget::Http(service) => {
                 let trust = || http_client::trust(&service.tls_ca, service.tls_own.as_ref());
                 let tls = service.url.base.starts_with("https").then(trust).transpose();
-                tls.map(|tls| Connections::Http { tls, idle: Kept::new(settings.connections) })
+                tls.map(|tls| Connections::Http { tls, idle: HttpPool::new(settings.connections) })
             }
             AuthTarget::Sql { server, query, .. } => {
                 let kind = if settings.kind == BackendKind::Mysql { Query::Mysql } else { Query::Postgres };
@@ -123,11 +123,11 @@ impl Driver {
                 database(&server.address, name, user, server.tls_ca.clone(), Query::Redis)
             }
         };
-        Ok(Self { connections: connections.map_err(|why| wrong(settings, why))?, secrets })
+        Ok(Self { connections: connections.map_err(|why| backend_error(settings, why))?, secrets })
     }
 
-    pub(super) fn request(&self, settings: &AuthBackend, values: &Values<'_>) -> Option<Request> {
-        let secret = self.secrets.word.as_deref().unwrap_or_default();
+    pub(super) fn request(&self, settings: &AuthBackend, values: &Placeholders<'_>) -> Option<Request> {
+        let secret = self.secrets.secret.as_deref().unwrap_or_default();
         let value = |name: &str| match name {
             "secret" => Filling::Text(secret.as_bytes().into()),
             _ => values.get(name).unwrap_or(Filling::Text(Vec::new().into())),
@@ -141,7 +141,7 @@ impl Driver {
                 };
                 let body = match &service.body {
                     AuthBody::None => None,
-                    AuthBody::Fields(names) => Some(fields(names, values)?.into()),
+                    AuthBody::Fields(names) => Some(json_body(names, values)?.into()),
                     AuthBody::Template(template) => Some(template.fill(&value).ok()?.into()),
                 };
                 let path = text(service.path.fill(&value).ok()?).filter(|path| path.parse::<hyper::Uri>().is_ok())?;
@@ -166,21 +166,21 @@ impl Driver {
     pub(super) async fn send(&self, settings: &AuthBackend, request: &Request) -> Result<Reply, String> {
         match (&self.connections, &settings.target, request) {
             (Connections::Http { tls, idle }, AuthTarget::Http(service), Request::Http { path, headers, body }) => {
-                let question = Question {
+                let question = HttpRequest {
                     base: &service.url.base,
                     path,
                     method: Some(service.method.clone()),
                     headers: self.headers(service, headers)?,
                     json: body.clone(),
                     trust: tls.clone(),
-                    largest: MAX_ANSWER,
+                    largest: MAX_RESPONSE_SIZE,
                     is_guarded: true,
                     kept: Some(idle),
-                    ..Question::default()
+                    ..HttpRequest::default()
                 };
                 match http_client::send(question).await {
                     Err(why) if why == http_client::TOO_LARGE => {
-                        Ok(Reply::TooLarge(format!("{why} ({MAX_ANSWER} bytes)")))
+                        Ok(Reply::TooLarge(format!("{why} ({MAX_RESPONSE_SIZE} bytes)")))
                     }
                     reply => reply.map(|(status, body)| Reply::Http(status, body)),
                 }
@@ -215,7 +215,7 @@ impl Driver {
         Ok(all)
     }
 
-    pub(super) fn end_pause(&self) {
+    pub(super) fn reset_backoff(&self) {
         match &self.connections {
             Connections::Http { idle, .. } => idle.end_pause(),
             Connections::Database(lookup) => lookup.end_pause(),
@@ -230,7 +230,7 @@ impl Driver {
     }
 }
 
-fn fields(names: &[&str], values: &Values<'_>) -> Option<String> {
+fn json_body(names: &[&str], values: &Placeholders<'_>) -> Option<String> {
     let mut object = Map::new();
     for name in names {
         let value = match values.get(name) {
@@ -244,7 +244,7 @@ fn fields(names: &[&str], values: &Values<'_>) -> Option<String> {
 }
 
 /// Parses the body of a 200 response, whose `result` must be allow, deny or ignore. EMQX also accepts a form.
-pub(in crate::auth) fn result_of(body: &[u8]) -> Result<(Option<bool>, Value), String> {
+pub(in crate::auth) fn parse_result(body: &[u8]) -> Result<(Option<bool>, Value), String> {
     let answer: Value = if body.starts_with(b"result=") {
         form_urlencoded::parse(body.trim_ascii_end()).map(|(name, value)| (name, value.into_owned())).collect()
     } else {

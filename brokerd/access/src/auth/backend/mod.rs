@@ -16,18 +16,18 @@ use tokio::sync::{OwnedSemaphorePermit, watch};
 use tokio::time::{Instant, timeout};
 
 use self::driver::{Driver, Secrets};
-pub(super) use self::driver::{Reply, Request, column, result_of};
-pub(super) use self::values::{Topic, Values};
+pub(super) use self::driver::{Reply, Request, column, parse_result};
+pub(super) use self::values::{Placeholders, TopicAccess};
 use super::file::AccessError;
 use super::pool::Pool;
 
 /// The longest wait for a connection while the backend answers other requests.
 const MAX_WAIT: Duration = Duration::from_secs(10);
 /// The minimum time that an error is reported, so that errors for only some clients raise an alarm too.
-const ALARM_TIME: Duration = Duration::from_secs(5);
+const MIN_ALARM_TIME: Duration = Duration::from_secs(5);
 
 /// Generations are unique across backends, so a cached response never applies to a backend that a reload creates.
-static GENERATIONS: AtomicU64 = AtomicU64::new(1);
+static NEXT_GENERATION: AtomicU64 = AtomicU64::new(1);
 
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub(super) enum Failure {
@@ -53,7 +53,7 @@ struct State {
     pending: HashMap<(u64, Request), Pending>,
     replied_at: Instant,
     /// Whether the last request got no reply.
-    is_silent: bool,
+    is_unresponsive: bool,
     last_error: Option<(Instant, String)>,
     has_recovered: bool,
 }
@@ -65,16 +65,22 @@ impl Backend {
         let secrets = Secrets::read(settings)?;
         let former = former.filter(|it| it.settings.target == settings.target && it.driver.secrets == secrets);
         if let Some(former) = former.filter(|it| it.settings == *settings) {
-            former.driver.end_pause();
+            former.driver.reset_backoff();
             return Ok(former.clone());
         }
-        let generation = former.map_or_else(|| GENERATIONS.fetch_add(1, Ordering::Relaxed), |it| it.generation());
+        let generation = former.map_or_else(|| NEXT_GENERATION.fetch_add(1, Ordering::Relaxed), |it| it.generation());
         let (pending, replied_at) = (HashMap::new(), Instant::now());
         Ok(Arc::new(Self {
             driver: Driver::new(settings, secrets)?,
             connections: Pool::new(settings.connections, settings.queue),
             generation: generation.into(),
-            state: Mutex::new(State { pending, replied_at, is_silent: false, last_error: None, has_recovered: true }),
+            state: Mutex::new(State {
+                pending,
+                replied_at,
+                is_unresponsive: false,
+                last_error: None,
+                has_recovered: true,
+            }),
             settings: settings.clone(),
         }))
     }
@@ -89,41 +95,41 @@ impl Backend {
     }
 
     pub(super) fn invalidate(&self) {
-        self.generation.store(GENERATIONS.fetch_add(1, Ordering::Relaxed), Ordering::Release);
+        self.generation.store(NEXT_GENERATION.fetch_add(1, Ordering::Relaxed), Ordering::Release);
     }
 
     /// `None` if a value cannot be sent so that the backend reads it unchanged.
-    pub(super) fn request(&self, values: &Values<'_>) -> Option<Request> {
+    pub(super) fn build_request(&self, values: &Placeholders<'_>) -> Option<Request> {
         self.driver.request(&self.settings, values)
     }
 
     /// Only a hint, because one client can cause it.
-    pub(super) fn is_silent(&self) -> bool {
-        self.state.lock().is_silent
+    pub(super) fn is_unresponsive(&self) -> bool {
+        self.state.lock().is_unresponsive
     }
 
-    pub(super) async fn ask(self: &Arc<Self>, request: Request) -> Outcome {
+    pub(super) async fn query(self: &Arc<Self>, request: Request) -> Outcome {
         let mut pending = {
             let (key, mut state) = ((self.generation(), request), self.state.lock());
-            state.pending.get(&key).cloned().unwrap_or_else(|| self.start(&mut state, key))
+            state.pending.get(&key).cloned().unwrap_or_else(|| self.spawn_request(&mut state, key))
         };
         let outcome = pending.wait_for(Option::is_some).await.ok().and_then(|outcome| outcome.clone());
         outcome.unwrap_or_else(|| Err(Failure::Down("the node is stopping".into())))
     }
 
     /// Sends a request for an operator, who must see the current state and not the last failure.
-    pub(super) async fn probe(self: &Arc<Self>, values: &Values<'_>) -> Result<Arc<Reply>, String> {
-        let request = self.request(values).ok_or("no valid request results from its templates")?;
-        self.driver.end_pause();
-        self.ask(request).await.map_err(|failure| failure.to_string())
+    pub(super) async fn probe(self: &Arc<Self>, values: &Placeholders<'_>) -> Result<Arc<Reply>, String> {
+        let request = self.build_request(values).ok_or("no valid request results from its templates")?;
+        self.driver.reset_backoff();
+        self.query(request).await.map_err(|failure| failure.to_string())
     }
 
     /// The request has its own task, because the first caller may give up before the others.
-    fn start(self: &Arc<Self>, state: &mut State, key: (u64, Request)) -> Pending {
+    fn spawn_request(self: &Arc<Self>, state: &mut State, key: (u64, Request)) -> Pending {
         let (backend, (sender, pending)) = (self.clone(), watch::channel(None));
         state.pending.insert(key.clone(), pending.clone());
         tokio::spawn(brokerd_base::boxed(async move {
-            let outcome = match backend.connection().await {
+            let outcome = match backend.acquire_connection().await {
                 Ok(_connection) => backend.send(&key.1).await,
                 Err(failure) => Err(failure),
             };
@@ -134,14 +140,14 @@ impl Backend {
     }
 
     /// A long queue is fine while it moves. If the backend is unresponsive, waiting fails as early as a request would.
-    async fn connection(&self) -> Result<OwnedSemaphorePermit, Failure> {
+    async fn acquire_connection(&self) -> Result<OwnedSemaphorePermit, Failure> {
         let (began, mut permit) = (Instant::now(), pin!(self.connections.permit()));
         loop {
             if let Ok(permit) = timeout(self.settings.timeout, &mut permit).await {
                 return permit.map_err(|_| Failure::Busy);
             }
             if self.state.lock().replied_at.elapsed() >= self.settings.timeout {
-                return Err(self.late());
+                return Err(self.timeout_error());
             }
             if began.elapsed() >= MAX_WAIT {
                 return Err(Failure::Busy);
@@ -154,23 +160,23 @@ impl Backend {
             Ok(reply) => reply.map(Arc::new).map_err(Failure::Down),
             Err(_) => {
                 self.driver.close();
-                Err(self.late())
+                Err(self.timeout_error())
             }
         };
         let mut state = self.state.lock();
-        state.is_silent = outcome.is_err();
+        state.is_unresponsive = outcome.is_err();
         if outcome.is_ok() {
             state.replied_at = Instant::now();
         }
         outcome
     }
 
-    fn late(&self) -> Failure {
+    fn timeout_error(&self) -> Failure {
         Failure::Down(format!("no answer within {:?}", self.settings.timeout))
     }
 
     /// Call this after each attempt to interpret a reply.
-    pub(super) fn note(&self, failure: Option<&Failure>) {
+    pub(super) fn record_result(&self, failure: Option<&Failure>) {
         let mut state = self.state.lock();
         state.has_recovered = failure.is_none();
         if let Some(failure) = failure {
@@ -178,9 +184,9 @@ impl Backend {
         }
     }
 
-    pub(super) fn trouble(&self) -> Option<String> {
+    pub(super) fn alarm_cause(&self) -> Option<String> {
         let state = self.state.lock();
         let (at, why) = state.last_error.as_ref()?;
-        (!state.has_recovered || at.elapsed() < ALARM_TIME).then(|| why.clone())
+        (!state.has_recovered || at.elapsed() < MIN_ALARM_TIME).then(|| why.clone())
     }
 }

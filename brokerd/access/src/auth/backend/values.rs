@@ -8,7 +8,7 @@ use rules::Filling;
 use crate::auth::Credentials;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub(in crate::auth) struct Topic<'a> {
+pub(in crate::auth) struct TopicAccess<'a> {
     /// Without the prefix of a shared subscription or a delayed message.
     pub(in crate::auth) name: &'a str,
     pub(in crate::auth) is_publish: bool,
@@ -16,13 +16,13 @@ pub(in crate::auth) struct Topic<'a> {
     pub(in crate::auth) retain: bool,
 }
 
-pub(in crate::auth) struct Values<'a> {
+pub(in crate::auth) struct Placeholders<'a> {
     pub(in crate::auth) client: &'a Credentials,
     /// `None` for a login.
-    pub(in crate::auth) topic: Option<Topic<'a>>,
+    pub(in crate::auth) topic: Option<TopicAccess<'a>>,
 }
 
-impl<'a> Values<'a> {
+impl<'a> Placeholders<'a> {
     /// `None` if the client has no such value.
     pub(in crate::auth) fn get(&self, name: &str) -> Option<Filling<'a>> {
         let (client, connection) = (self.client, self.client.connection.as_deref());

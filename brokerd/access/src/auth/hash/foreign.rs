@@ -14,44 +14,44 @@ use std::num::NonZeroU32;
 use argon2::password_hash::phc::Output;
 use ring::{digest, pbkdf2};
 
-use super::{CUT_SHORT, SHORTEST_HASH, decode};
+use super::{MIN_HASH_LEN, TRUNCATED, decode};
 
 /// For PBKDF2: about one second on one core.
 const MAX_ROUNDS: u32 = 1_000_000;
 /// The highest cost of bcrypt, which computes 2^cost rounds: also about one second.
 const MAX_COST: u32 = 14;
-const BCRYPT: usize = 60;
+const BCRYPT_LEN: usize = 60;
 
-pub(in crate::auth) enum Foreign {
+pub(in crate::auth) enum ForeignHash {
     Bcrypt(Box<str>),
     Digest { algorithm: &'static digest::Algorithm, salt: Vec<u8>, is_salt_first: bool, hash: Output },
     Pbkdf2 { algorithm: pbkdf2::Algorithm, rounds: NonZeroU32, salt: Vec<u8>, hash: Vec<u8> },
 }
 
-impl Foreign {
+impl ForeignHash {
     pub(super) fn parse(text: &str) -> Result<Self, String> {
         let Some((name, rest)) = text.strip_prefix('$').and_then(|text| text.split_once('$')) else {
-            return Err(no_hash(text));
+            return Err(not_a_hash_error(text));
         };
         let parts: Vec<&str> = rest.split('$').collect();
         match (name, parts.as_slice()) {
-            ("2a" | "2b" | "2y", _) => bcrypt(text),
+            ("2a" | "2b" | "2y", _) => parse_bcrypt(text),
             ("7", [count, salt, hash]) => {
-                let (rounds, (salt, hash)) = (rounds(count)?, decode(salt, hash)?);
+                let (rounds, (salt, hash)) = (parse_rounds(count)?, decode(salt, hash)?);
                 Ok(Self::Pbkdf2 { algorithm: pbkdf2::PBKDF2_HMAC_SHA512, rounds, salt, hash })
             }
             // mosquitto pads the hash. Hashes of Unix `crypt` also begin with `$6$`, but have no padding.
             ("6", [salt, hash]) if hash.ends_with('=') => {
                 let (salt, hash) = decode(salt, hash)?;
-                digest(&digest::SHA512, salt, false, &hash)
+                salted_digest(&digest::SHA512, salt, false, &hash)
             }
-            ("7", _) => Err(CUT_SHORT.into()),
-            _ if name.contains(':') => of_emqx(name, rest),
-            _ => Err(unknown(name)),
+            ("7", _) => Err(TRUNCATED.into()),
+            _ if name.contains(':') => parse_emqx(name, rest),
+            _ => Err(unsupported_error(name)),
         }
     }
 
-    pub(super) fn fits(&self, password: &[u8]) -> bool {
+    pub(super) fn verify(&self, password: &[u8]) -> bool {
         match self {
             Self::Bcrypt(text) => bcrypt::verify(password, text).unwrap_or(false),
             Self::Digest { algorithm, salt, is_salt_first, hash } => {
@@ -69,66 +69,66 @@ impl Foreign {
 }
 
 /// Only checks the format. The crate parses the hash again for each password.
-fn bcrypt(text: &str) -> Result<Foreign, String> {
-    let cost: u32 = text.get(4..6).and_then(|cost| cost.parse().ok()).ok_or(CUT_SHORT)?;
+fn parse_bcrypt(text: &str) -> Result<ForeignHash, String> {
+    let cost: u32 = text.get(4..6).and_then(|cost| cost.parse().ok()).ok_or(TRUNCATED)?;
     if cost > MAX_COST {
         return Err(format!("the hash is more expensive than the maximum, bcrypt with cost {MAX_COST}"));
     }
     let is_of_it = |byte: u8| byte.is_ascii_alphanumeric() || b"./$".contains(&byte);
-    let is_whole = text.len() == BCRYPT && text.bytes().all(is_of_it);
-    if is_whole { Ok(Foreign::Bcrypt(text.into())) } else { Err(CUT_SHORT.into()) }
+    let is_whole = text.len() == BCRYPT_LEN && text.bytes().all(is_of_it);
+    if is_whole { Ok(ForeignHash::Bcrypt(text.into())) } else { Err(TRUNCATED.into()) }
 }
 
 /// `name` is the algorithm as configured in EMQX. A salt may be any text.
-fn of_emqx(name: &str, rest: &str) -> Result<Foreign, String> {
-    let (salt, hash) = rest.rsplit_once('$').filter(|(salt, _)| !salt.is_empty()).ok_or(CUT_SHORT)?;
-    let hash = hexadecimal(hash).ok_or("the hash is not hexadecimal")?;
+fn parse_emqx(name: &str, rest: &str) -> Result<ForeignHash, String> {
+    let (salt, hash) = rest.rsplit_once('$').filter(|(salt, _)| !salt.is_empty()).ok_or(TRUNCATED)?;
+    let hash = decode_hex(hash).ok_or("the hash is not hexadecimal")?;
     let (name, salt) = match name.strip_suffix(":hex") {
-        Some(name) => (name, hexadecimal(salt).ok_or("the salt is not hexadecimal")?),
+        Some(name) => (name, decode_hex(salt).ok_or("the salt is not hexadecimal")?),
         None => (name, salt.as_bytes().to_vec()),
     };
     let words: Vec<&str> = name.split(':').collect();
     match words[..] {
-        ["sha256", place @ ("prefix" | "suffix")] => digest(&digest::SHA256, salt, place == "prefix", &hash),
-        ["sha512", place @ ("prefix" | "suffix")] => digest(&digest::SHA512, salt, place == "prefix", &hash),
-        ["pbkdf2", "sha1" | "sha256" | "sha512", _] if hash.len() < SHORTEST_HASH => Err(CUT_SHORT.into()),
+        ["sha256", place @ ("prefix" | "suffix")] => salted_digest(&digest::SHA256, salt, place == "prefix", &hash),
+        ["sha512", place @ ("prefix" | "suffix")] => salted_digest(&digest::SHA512, salt, place == "prefix", &hash),
+        ["pbkdf2", "sha1" | "sha256" | "sha512", _] if hash.len() < MIN_HASH_LEN => Err(TRUNCATED.into()),
         ["pbkdf2", "sha1", count] => {
-            Ok(Foreign::Pbkdf2 { algorithm: pbkdf2::PBKDF2_HMAC_SHA1, rounds: rounds(count)?, salt, hash })
+            Ok(ForeignHash::Pbkdf2 { algorithm: pbkdf2::PBKDF2_HMAC_SHA1, rounds: parse_rounds(count)?, salt, hash })
         }
         ["pbkdf2", "sha256", count] => {
-            Ok(Foreign::Pbkdf2 { algorithm: pbkdf2::PBKDF2_HMAC_SHA256, rounds: rounds(count)?, salt, hash })
+            Ok(ForeignHash::Pbkdf2 { algorithm: pbkdf2::PBKDF2_HMAC_SHA256, rounds: parse_rounds(count)?, salt, hash })
         }
         ["pbkdf2", "sha512", count] => {
-            Ok(Foreign::Pbkdf2 { algorithm: pbkdf2::PBKDF2_HMAC_SHA512, rounds: rounds(count)?, salt, hash })
+            Ok(ForeignHash::Pbkdf2 { algorithm: pbkdf2::PBKDF2_HMAC_SHA512, rounds: parse_rounds(count)?, salt, hash })
         }
-        _ => Err(unknown(name)),
+        _ => Err(unsupported_error(name)),
     }
 }
 
-fn digest(
+fn salted_digest(
     algorithm: &'static digest::Algorithm,
     salt: Vec<u8>,
     is_salt_first: bool,
     hash: &[u8],
-) -> Result<Foreign, String> {
+) -> Result<ForeignHash, String> {
     let whole = Output::new(hash).ok().filter(|hash| hash.len() == algorithm.output_len());
-    let hash = whole.ok_or(CUT_SHORT)?;
-    Ok(Foreign::Digest { algorithm, salt, is_salt_first, hash })
+    let hash = whole.ok_or(TRUNCATED)?;
+    Ok(ForeignHash::Digest { algorithm, salt, is_salt_first, hash })
 }
 
-fn rounds(text: &str) -> Result<NonZeroU32, String> {
+fn parse_rounds(text: &str) -> Result<NonZeroU32, String> {
     let rounds = text.parse().ok().filter(|rounds: &NonZeroU32| rounds.get() <= MAX_ROUNDS);
     rounds.ok_or_else(|| format!("the number of rounds in the hash must be from 1 to {MAX_ROUNDS}"))
 }
 
-pub(in crate::auth) fn hexadecimal(text: &str) -> Option<Vec<u8>> {
+pub(in crate::auth) fn decode_hex(text: &str) -> Option<Vec<u8>> {
     let (pairs, rest) = text.as_bytes().as_chunks::<2>();
     let digit = |byte: u8| char::from(byte).to_digit(16).and_then(|digit| u8::try_from(digit).ok());
     let bytes = pairs.iter().map(|[high, low]| Some(digit(*high)? << 4 | digit(*low)?));
     if rest.is_empty() { bytes.collect() } else { None }
 }
 
-fn no_hash(text: &str) -> String {
+fn not_a_hash_error(text: &str) -> String {
     let what = if text.starts_with(['"', '\'']) {
         "the hash is in quotes: remove them"
     } else if text.starts_with("\\$") {
@@ -141,7 +141,7 @@ fn no_hash(text: &str) -> String {
     what.into()
 }
 
-fn unknown(name: &str) -> String {
+fn unsupported_error(name: &str) -> String {
     let name: String = name.chars().filter(|c| c.is_ascii_alphanumeric() || ":-".contains(*c)).take(20).collect();
     let kind = match &*name {
         "" => return "each `$` of the hash is doubled, as in Docker Compose files: use a single `$`".into(),

@@ -3,7 +3,7 @@
 use super::*;
 
 /// Hashes of the password `right`, made by the named program, the C library or Python.
-const KNOWN: [(&str, &str); 12] = [
+const SAMPLE_HASHES: [(&str, &str); 12] = [
     (
         "mosquitto 2.0",
         "$7$101$q7lheROugXDTmB+5$\
@@ -43,28 +43,28 @@ const KNOWN: [(&str, &str); 12] = [
         "EMQX",
         "$pbkdf2:sha256:4096$de1024f462fb83910fd13151bd4bd235$985d22b3cde3a41222e52e3559ad7e223db4cc98ded5ae2d54085178c23d8932",
     ),
-    ("EMQX, whose salt is any text", SALTED),
+    ("EMQX, whose salt is any text", TEXT_SALT_HASH),
     (
         "EMQX 4, whose salt is no text",
         "$sha256:prefix:hex$ff000102$226dc50d04069d2c868e7435a4158094da329b211ff20b3d44aa776c970a2c51",
     ),
 ];
-const SALTED: &str = "$sha256:prefix$sa$lt:$f017f895c1e1fb1d72e37c122007d96354e937cceb99ecd2765ca86884aea164";
+const TEXT_SALT_HASH: &str = "$sha256:prefix$sa$lt:$f017f895c1e1fb1d72e37c122007d96354e937cceb99ecd2765ca86884aea164";
 
 #[test]
-fn what_other_brokers_stored_is_checked() {
-    for (from, text) in KNOWN {
+fn hashes_of_other_brokers_verify() {
+    for (from, text) in SAMPLE_HASHES {
         let hash = Hash::parse(text).map_err(|why| format!("{from}: {text}: {why}")).unwrap();
-        let fits = |password: &[u8]| hash.fits(password, &mut Vec::new());
+        let fits = |password: &[u8]| hash.verify(password, &mut Vec::new());
         assert!(fits(b"right"), "{from}: {text}");
         assert!(!fits(b"wrong") && !fits(b"") && !fits(b"right "), "{from}: {text}");
     }
 }
 
 #[test]
-fn what_cannot_be_checked_or_borne_is_refused_with_what_it_is() {
+fn invalid_or_costly_hash_is_refused() {
     let why = |text: &str| Hash::parse(text).err().unwrap();
-    let (pbkdf2, bcrypt, emqx) = (KNOWN[0].1, KNOWN[3].1, KNOWN[5].1);
+    let (pbkdf2, bcrypt, emqx) = (SAMPLE_HASHES[0].1, SAMPLE_HASHES[3].1, SAMPLE_HASHES[5].1);
     for (text, wanted) in [
         (&*pbkdf2.replace("$101$", "$4000000$"), "from 1 to 1000000"),
         (&*pbkdf2.replace("$101$", "$0$"), "from 1 to 1000000"),

@@ -7,7 +7,7 @@ use brokerd_config as config;
 use ring::hmac;
 use serde_json::Value;
 
-use super::keys::{Keys, Signature};
+use super::keys::{KeySet, Signature};
 use super::token::Token;
 
 const NOW: f64 = 1_000.0;
@@ -17,16 +17,16 @@ pub fn jwt(data: &[u8]) {
     let mut lines = data.splitn(4, |byte| *byte == b'\n');
     let [header, claims, set, signature] = [(); 4].map(|()| lines.next().unwrap_or_default());
     let secret = "x".repeat(64);
-    let ours = Keys::of_secrets(std::slice::from_ref(&secret)).unwrap();
-    let is_right = |keys: &Keys, it: &Token<'_>| {
-        keys.judge(&it.algorithm, it.key.as_deref(), it.message, &it.signature) == Signature::Right
+    let ours = KeySet::from_secrets(std::slice::from_ref(&secret)).unwrap();
+    let is_right = |keys: &KeySet, it: &Token<'_>| {
+        keys.verify(&it.algorithm, it.key_id.as_deref(), it.message, &it.signature) == Signature::Valid
     };
     let message = format!("{}.{}", BASE64.encode(header), BASE64.encode(claims));
     let tag = hmac::sign(&hmac::Key::new(hmac::HMAC_SHA256, secret.as_bytes()), message.as_bytes());
     let [forged, signed] = [signature, tag.as_ref()].map(|it| format!("{message}.{}", BASE64.encode(it)));
     for token in [data, forged.as_bytes()].into_iter().filter_map(Token::parse) {
         assert!(!is_right(&ours, &token) || forged == signed, "a forged token is accepted");
-        let is_accepted = Keys::parse(set).is_ok_and(|keys| is_right(&keys, &token));
+        let is_accepted = KeySet::parse(set).is_ok_and(|keys| is_right(&keys, &token));
         assert!(!is_accepted || !matches!(&*token.algorithm, "none" | "HS256"), "a public key serves as a secret");
     }
     let Some(token) = Token::parse(signed.as_bytes()) else { return };

@@ -8,9 +8,9 @@ use ring::signature::{self, RsaParameters, RsaPublicKeyComponents, UnparsedPubli
 use serde_json::Value;
 
 /// Each key of a set may be tried for one token.
-const LIMIT: usize = 32;
+const MAX_KEYS: usize = 32;
 /// In bytes. Shorter secrets can be guessed (RFC 7518, 3.2).
-const SHORTEST_SECRET: usize = 32;
+const MIN_SECRET_LEN: usize = 32;
 
 pub(super) const ALGORITHMS: [&str; 11] =
     ["RS256", "RS384", "RS512", "PS256", "PS384", "PS512", "ES256", "ES384", "EdDSA", "Ed25519", "HS256"];
@@ -32,23 +32,23 @@ enum Material {
 }
 
 #[derive(Default)]
-pub(super) struct Keys(Vec<Key>);
+pub(super) struct KeySet(Vec<Key>);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Signature {
-    Right,
-    Wrong,
+    Valid,
+    Invalid,
     /// The signing key is not in this set. It may be a newer one.
-    Unknown,
+    UnknownKey,
 }
 
-impl Keys {
+impl KeySet {
     /// Parses a key set. Keys of other kinds and for other uses are ignored (RFC 7517, 5).
     pub(super) fn parse(set: &[u8]) -> Result<Self, String> {
         let set: Value = serde_json::from_slice(set).map_err(|error| format!("is not JSON: {error}"))?;
         let listed = set["keys"].as_array().ok_or("is not a JSON Web Key Set: expected {\"keys\": [...]}")?;
-        if listed.len() > LIMIT {
-            return Err(format!("has {} keys; at most {LIMIT} are allowed", listed.len()));
+        if listed.len() > MAX_KEYS {
+            return Err(format!("has {} keys; at most {MAX_KEYS} are allowed", listed.len()));
         }
         let keys: Vec<Key> = listed.iter().filter_map(Key::parse).collect();
         if keys.is_empty() {
@@ -58,9 +58,9 @@ impl Keys {
     }
 
     /// Secrets that this node shares with the issuer.
-    pub(super) fn of_secrets(secrets: &[String]) -> Result<Self, String> {
-        if secrets.is_empty() || secrets.len() > LIMIT || secrets.iter().any(|it| it.len() < SHORTEST_SECRET) {
-            return Err(format!("each line must hold a secret of at least {SHORTEST_SECRET} bytes"));
+    pub(super) fn from_secrets(secrets: &[String]) -> Result<Self, String> {
+        if secrets.is_empty() || secrets.len() > MAX_KEYS || secrets.iter().any(|it| it.len() < MIN_SECRET_LEN) {
+            return Err(format!("each line must hold a secret of at least {MIN_SECRET_LEN} bytes"));
         }
         let key = |secret: &String| Key {
             id: None,
@@ -72,19 +72,19 @@ impl Keys {
 
     /// Verifies a signature. The key that the token names, `id`, is tried first. The name is only a hint (RFC 7515,
     /// 4.1.4): many sets do not name their keys, so the others are tried too.
-    pub(super) fn judge(&self, algorithm: &str, id: Option<&str>, message: &[u8], signature: &[u8]) -> Signature {
+    pub(super) fn verify(&self, algorithm: &str, id: Option<&str>, message: &[u8], signature: &[u8]) -> Signature {
         let is_named = |key: &&Key| id.is_some() && key.id.as_deref() == id;
         let is_for_it = |key: &&Key| key.algorithm.as_deref().is_none_or(|only| only == algorithm);
         let keys = || self.0.iter().filter(is_for_it);
         let mut is_known = false;
         for key in keys().filter(is_named).chain(keys().filter(|key| !is_named(key))) {
             match key.material.verify(algorithm, message, signature) {
-                Some(true) => return Signature::Right,
+                Some(true) => return Signature::Valid,
                 Some(false) => is_known |= is_named(&key),
                 None => {}
             }
         }
-        if is_known { Signature::Wrong } else { Signature::Unknown }
+        if is_known { Signature::Invalid } else { Signature::UnknownKey }
     }
 }
 

@@ -12,45 +12,45 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-use brokerd_base::http_client::{self, Question};
+use brokerd_base::http_client::{self, HttpRequest};
 use brokerd_base::time::wall;
 use brokerd_config as config;
 use files::Others;
-use keys::{Keys, Signature};
+use keys::{KeySet, Signature};
 use parking_lot::RwLock;
 use rustls::ClientConfig;
 use token::{Claims, Token};
 use tokio::time::Instant;
 
-use super::external_auth::Statement;
+use super::external_auth::ExternalLogin;
 use super::file::AccessError;
-use super::identify::Answer;
-use super::trouble::Trouble;
-use super::{Access, Credentials, Denied, Rules};
+use super::identify::LoginResult;
+use super::source_error::LastError;
+use super::{Access, Credentials, Denied, Policy};
 
-pub(super) const PERIOD: Duration = Duration::from_secs(300);
-const PAUSE: Duration = Duration::from_secs(10);
-const TIMEOUT: Duration = Duration::from_secs(5);
-const LARGEST: usize = 64 << 10;
+pub(super) const RELOAD_INTERVAL: Duration = Duration::from_secs(300);
+const MIN_RELOAD_INTERVAL: Duration = Duration::from_secs(10);
+const FETCH_TIMEOUT: Duration = Duration::from_secs(5);
+const MAX_KEY_SET_SIZE: usize = 64 << 10;
 
 pub(super) struct Jwt {
     settings: config::Jwt,
     tls: Option<Arc<ClientConfig>>,
-    secrets: RwLock<Arc<Keys>>,
-    keys: RwLock<Arc<Keys>>,
+    secrets: RwLock<Arc<KeySet>>,
+    keys: RwLock<Arc<KeySet>>,
     /// When the keys were last read. The lock ensures one reload at a time.
-    reading: tokio::sync::Mutex<Option<Instant>>,
-    pub(super) trouble: Trouble,
+    last_reload: tokio::sync::Mutex<Option<Instant>>,
+    pub(super) last_error: LastError,
 }
 
 /// The contents of `auth.jwt.secret_file`, and of `auth.jwt.keys` if that is a file.
 #[derive(Default)]
 pub(super) struct KeyFiles {
-    secrets: Option<Keys>,
-    keys: Option<Keys>,
+    secrets: Option<KeySet>,
+    keys: Option<KeySet>,
 }
 
-fn wrong(key: &'static str, path: &Path) -> impl FnOnce(String) -> AccessError {
+fn file_error(key: &'static str, path: &Path) -> impl FnOnce(String) -> AccessError {
     let path = path.to_owned();
     move |why| AccessError::File { key, path, why }
 }
@@ -60,46 +60,46 @@ impl Jwt {
     /// connects.
     pub(super) fn load(settings: &config::Jwt) -> Result<Self, AccessError> {
         let tls = match &settings.keys {
-            Some(config::Keys::Url(url)) => super::trust(url, "auth.jwt.tls_ca", &settings.tls_ca)?,
+            Some(config::Keys::Url(url)) => super::tls_config(url, "auth.jwt.tls_ca", &settings.tls_ca)?,
             _ => None,
         };
         let (secrets, keys) = (RwLock::default(), RwLock::default());
-        let (reading, trouble) = (tokio::sync::Mutex::default(), Trouble::default());
-        let jwt = Self { settings: settings.clone(), tls, secrets, keys, reading, trouble };
-        jwt.take(jwt.read_files()?);
+        let (reading, trouble) = (tokio::sync::Mutex::default(), LastError::default());
+        let jwt = Self { settings: settings.clone(), tls, secrets, keys, last_reload: reading, last_error: trouble };
+        jwt.install(jwt.read_files()?);
         Ok(jwt)
     }
 
-    pub(super) const fn place(&self) -> Option<&config::Keys> {
+    pub(super) const fn key_source(&self) -> Option<&config::Keys> {
         self.settings.keys.as_ref()
     }
 
     /// Reads the files, which take effect with [`Self::install`]. Blocks on the disk.
     pub(super) fn read_files(&self) -> Result<KeyFiles, AccessError> {
         let secrets = self.settings.secret_file.as_ref().map(|path| {
-            let read = files::read_secrets(path, Others::Nothing).and_then(|secrets| Keys::of_secrets(&secrets));
-            read.map_err(wrong("auth.jwt.secret_file", path))
+            let read = files::read_secrets(path, Others::Nothing).and_then(|secrets| KeySet::from_secrets(&secrets));
+            read.map_err(file_error("auth.jwt.secret_file", path))
         });
         let keys = match &self.settings.keys {
-            Some(config::Keys::File(path)) => Some(read_file(path).map_err(wrong("auth.jwt.keys", path))),
+            Some(config::Keys::File(path)) => Some(read_file(path).map_err(file_error("auth.jwt.keys", path))),
             _ => None,
         };
         Ok(KeyFiles { secrets: secrets.transpose()?, keys: keys.transpose()? })
     }
 
-    pub(super) fn take(&self, KeyFiles { secrets, keys }: KeyFiles) {
+    pub(super) fn install(&self, KeyFiles { secrets, keys }: KeyFiles) {
         secrets.into_iter().for_each(|secrets| *self.secrets.write() = Arc::new(secrets));
         keys.into_iter().for_each(|keys| *self.keys.write() = Arc::new(keys));
     }
 
     /// Reloads the keys, unless the last attempt was a moment ago. `seen` is the set that did not verify the token.
-    async fn renew(&self, seen: &Arc<Keys>) -> Result<(), ()> {
-        let mut reading = self.reading.lock().await;
+    async fn reload_keys(&self, seen: &Arc<KeySet>) -> Result<(), ()> {
+        let mut reading = self.last_reload.lock().await;
         if !Arc::ptr_eq(&self.keys.read(), seen) {
             return Ok(()); // another task has read them
         }
-        if reading.is_some_and(|at| at.elapsed() < PAUSE) {
-            return if self.trouble.is_over() { Ok(()) } else { Err(()) };
+        if reading.is_some_and(|at| at.elapsed() < MIN_RELOAD_INTERVAL) {
+            return if self.last_error.is_clear() { Ok(()) } else { Err(()) };
         }
         *reading = Some(Instant::now());
         let read = match &self.settings.keys {
@@ -110,13 +110,13 @@ impl Jwt {
             Some(config::Keys::Url(url)) => self.fetch(url).await,
             None => return Ok(()),
         };
-        self.trouble.note(read.as_ref().err());
+        self.last_error.set(read.as_ref().err());
         read.map(|keys| *self.keys.write() = Arc::new(keys)).map_err(drop)
     }
 
-    pub(super) async fn look(&self) {
+    pub(super) async fn refresh(&self) {
         let known = self.keys.read().clone();
-        let _ = self.renew(&known).await; // `reload_keys` records the error
+        let _ = self.reload_keys(&known).await; // `reload_keys` records the error
     }
 
     /// Fetches the keys for `doctor`, without using them.
@@ -124,57 +124,63 @@ impl Jwt {
         self.fetch(&url).await.map(drop)
     }
 
-    async fn fetch(&self, url: &config::Url) -> Result<Keys, String> {
-        let question = Question {
+    async fn fetch(&self, url: &config::Url) -> Result<KeySet, String> {
+        let question = HttpRequest {
             base: &url.base,
             path: &url.path,
             trust: self.tls.clone(),
-            largest: LARGEST,
+            largest: MAX_KEY_SET_SIZE,
             is_guarded: true,
-            ..Question::default()
+            ..HttpRequest::default()
         };
-        let answer = tokio::time::timeout(TIMEOUT, http_client::send(question)).await;
-        let (status, body) = answer.map_err(|_| format!("no answer within {TIMEOUT:?}"))??;
+        let answer = tokio::time::timeout(FETCH_TIMEOUT, http_client::send(question)).await;
+        let (status, body) = answer.map_err(|_| format!("no answer within {FETCH_TIMEOUT:?}"))??;
         if !status.is_success() {
             return Err(format!("it answered {status}"));
         }
-        Keys::parse(&body).map_err(|why| format!("its answer {why}"))
+        KeySet::parse(&body).map_err(|why| format!("its answer {why}"))
     }
 
-    async fn judge(&self, token: &Token<'_>) -> Result<(), Denied> {
-        let judge = |keys: &Keys| keys.judge(&token.algorithm, token.key.as_deref(), token.message, &token.signature);
+    async fn verify(&self, token: &Token<'_>) -> Result<(), Denied> {
+        let judge =
+            |keys: &KeySet| keys.verify(&token.algorithm, token.key_id.as_deref(), token.message, &token.signature);
         if !keys::ALGORITHMS.contains(&&*token.algorithm) {
             return Err(Denied::BadUserNameOrPassword); // no key can verify it
         }
         if token.algorithm == "HS256" {
-            let is_right = judge(&self.secrets.read()) == Signature::Right;
+            let is_right = judge(&self.secrets.read()) == Signature::Valid;
             return if is_right { Ok(()) } else { Err(Denied::BadUserNameOrPassword) };
         }
         let seen = self.keys.read().clone();
         let mut found = judge(&seen);
-        if found == Signature::Unknown {
-            self.renew(&seen).await.map_err(|()| Denied::Unavailable)?;
+        if found == Signature::UnknownKey {
+            self.reload_keys(&seen).await.map_err(|()| Denied::Unavailable)?;
             found = judge(&self.keys.read().clone());
         }
-        if found == Signature::Right { Ok(()) } else { Err(Denied::BadUserNameOrPassword) }
+        if found == Signature::Valid { Ok(()) } else { Err(Denied::BadUserNameOrPassword) }
     }
 }
 
-fn read_file(path: &Path) -> Result<Keys, String> {
-    let text = files::read_text(path, LARGEST as u64, Others::Read)?;
-    Keys::parse(text.as_bytes())
+fn read_file(path: &Path) -> Result<KeySet, String> {
+    let text = files::read_text(path, MAX_KEY_SET_SIZE as u64, Others::Read)?;
+    KeySet::parse(text.as_bytes())
 }
 
 impl Access {
     /// Identifies a client by the token in its password. The user name is ignored, because the token contains the name.
-    pub(super) async fn ask_jwt(&self, rules: &Rules, given: &Credentials) -> Answer {
+    pub(super) async fn try_jwt(&self, rules: &Policy, given: &Credentials) -> LoginResult {
         let token = given.password.as_ref().and_then(|password| Token::parse(password));
         let (Some(jwt), Some(token)) = (&rules.logins.jwt, token) else { return Ok(None) };
-        jwt.judge(&token).await?;
+        jwt.verify(&token).await?;
         let claims = token.claims(&jwt.settings, wall().as_secs_f64()).map_err(Denied::BadWord)?;
         let Claims { username, groups, until, issued, rules: claimed } = claims;
-        let statement =
-            Statement { groups, until: Some(until), issued: Some(issued), rules: claimed, ..Statement::default() };
+        let statement = ExternalLogin {
+            groups,
+            expires_at: Some(until),
+            issued_at: Some(issued),
+            acl: claimed,
+            ..ExternalLogin::default()
+        };
         self.admit_external(rules, given, Some(&username), statement)
     }
 }

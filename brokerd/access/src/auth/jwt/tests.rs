@@ -36,16 +36,16 @@ fn token(header: &Value, claims: &Value, sign: impl FnOnce(&[u8]) -> Vec<u8>) ->
     format!("{message}.{signature}")
 }
 
-fn judge(keys: &Keys, token: &str) -> Signature {
+fn verify(keys: &KeySet, token: &str) -> Signature {
     let token = Token::parse(token.as_bytes()).expect("a token");
-    keys.judge(&token.algorithm, token.key.as_deref(), token.message, &token.signature)
+    keys.verify(&token.algorithm, token.key_id.as_deref(), token.message, &token.signature)
 }
 
-fn set(keys: &[Value]) -> Keys {
-    Keys::parse(json!({ "keys": keys }).to_string().as_bytes()).unwrap()
+fn key_set(keys: &[Value]) -> KeySet {
+    KeySet::parse(json!({ "keys": keys }).to_string().as_bytes()).unwrap()
 }
 
-fn point(kind: &str, public: &[u8]) -> Value {
+fn ec_key(kind: &str, public: &[u8]) -> Value {
     let (x, y) = public[1..].split_at(public.len() / 2);
     json!({ "kty": "EC", "crv": kind, "kid": kind, "x": BASE64.encode(x), "y": BASE64.encode(y) })
 }
@@ -56,7 +56,7 @@ fn openssl(directory: &Path, arguments: &str) -> Output {
     made
 }
 
-fn rsa(directory: &Path) -> (Value, impl Fn(&str, &[u8]) -> Vec<u8>) {
+fn rsa_key(directory: &Path) -> (Value, impl Fn(&str, &[u8]) -> Vec<u8>) {
     openssl(directory, "genpkey -algorithm RSA -pkeyopt rsa_keygen_bits:2048 -out key.pem");
     let modulus = openssl(directory, "rsa -in key.pem -noout -modulus").stdout;
     let modulus = String::from_utf8(modulus).unwrap().trim().trim_start_matches("Modulus=").to_owned();
@@ -82,13 +82,13 @@ fn jwt_signature_needs_matching_algorithm() {
     };
     let (p256, p384) = (pair(&ECDSA_P256_SHA256_FIXED_SIGNING), pair(&ECDSA_P384_SHA384_FIXED_SIGNING));
     let ed25519 = Ed25519KeyPair::from_pkcs8(Ed25519KeyPair::generate_pkcs8(&random).unwrap().as_ref()).unwrap();
-    let (rsa, sign_by_rsa) = rsa(directory.path());
+    let (rsa, sign_by_rsa) = rsa_key(directory.path());
     let okp = json!({ "kty": "OKP", "crv": "Ed25519", "kid": "ed", "x": BASE64.encode(ed25519.public_key().as_ref()) });
     let unknown = json!({ "kty": "oct", "kid": "rsa", "k": "c2VjcmV0" });
-    let keys = set(&[
+    let keys = key_set(&[
         rsa,
-        point("P-256", p256.public_key().as_ref()),
-        point("P-384", p384.public_key().as_ref()),
+        ec_key("P-256", p256.public_key().as_ref()),
+        ec_key("P-384", p384.public_key().as_ref()),
         okp,
         unknown,
     ]);
@@ -105,53 +105,53 @@ fn jwt_signature_needs_matching_algorithm() {
     let names = ["rsa", "rsa", "rsa", "rsa", "rsa", "rsa", "P-256", "P-384", "ed"];
     for (algorithm, key) in all.into_iter().zip(names) {
         let made = token(&json!({ "alg": algorithm, "kid": key }), &json!({ "sub": "a" }), |it| sign(algorithm, it));
-        assert_eq!(judge(&keys, &made), Signature::Right, "{algorithm}");
+        assert_eq!(verify(&keys, &made), Signature::Valid, "{algorithm}");
         let nameless = token(&json!({ "alg": algorithm }), &json!({ "sub": "a" }), |it| sign(algorithm, it));
-        assert_eq!(judge(&keys, &nameless), Signature::Right, "{algorithm} without kid");
+        assert_eq!(verify(&keys, &nameless), Signature::Valid, "{algorithm} without kid");
         let (head, signature) = made.rsplit_once('.').unwrap();
         let other = format!(
             "{}.{signature}",
             head.replace(&BASE64.encode("{\"sub\":\"a\"}"), &BASE64.encode("{\"sub\":\"b\"}"))
         );
-        assert_eq!(judge(&keys, &other), Signature::Wrong, "{algorithm}: another's claims");
+        assert_eq!(verify(&keys, &other), Signature::Invalid, "{algorithm}: another's claims");
         for another in all.into_iter().chain(["none", "HS256", ""]).filter(|it| *it != algorithm) {
             let made = token(&json!({ "alg": another, "kid": key }), &json!({}), |it| sign(algorithm, it));
-            assert_ne!(judge(&keys, &made), Signature::Right, "{algorithm} as {another}");
+            assert_ne!(verify(&keys, &made), Signature::Valid, "{algorithm} as {another}");
         }
     }
     let renamed = token(&json!({ "alg": "ES256", "kid": "next" }), &json!({}), |it| by_ec(&p256, it));
-    assert_eq!(judge(&keys, &renamed), Signature::Right, "a name is a hint");
+    assert_eq!(verify(&keys, &renamed), Signature::Valid, "a name is a hint");
     let next = pair(&ECDSA_P256_SHA256_FIXED_SIGNING);
     let by_next = |kid: &str| token(&json!({ "alg": "ES256", "kid": kid }), &json!({}), |it| by_ec(&next, it));
-    assert_eq!(judge(&keys, &by_next("next")), Signature::Unknown, "it may be a later key");
-    assert_eq!(judge(&keys, &by_next("P-256")), Signature::Wrong);
-    let mut nameless = point("P-256", next.public_key().as_ref());
+    assert_eq!(verify(&keys, &by_next("next")), Signature::UnknownKey, "it may be a later key");
+    assert_eq!(verify(&keys, &by_next("P-256")), Signature::Invalid);
+    let mut nameless = ec_key("P-256", next.public_key().as_ref());
     nameless.as_object_mut().unwrap().remove("kid");
     let mut of_other = nameless.clone();
     of_other["alg"] = "ES384".into();
-    assert_eq!(judge(&set(&[nameless]), &by_next("next")), Signature::Right);
-    assert_eq!(judge(&set(&[of_other]), &by_next("next")), Signature::Unknown, "a key for another algorithm");
+    assert_eq!(verify(&key_set(&[nameless]), &by_next("next")), Signature::Valid);
+    assert_eq!(verify(&key_set(&[of_other]), &by_next("next")), Signature::UnknownKey, "a key for another algorithm");
 }
 
 #[test]
-fn a_secret_is_for_hs256_alone_and_a_public_key_is_never_one() {
+fn hs256_accepts_only_shared_secrets() {
     let secret = "0123456789abcdef0123456789abcdef".to_owned();
-    let keys = Keys::of_secrets(std::slice::from_ref(&secret)).unwrap();
+    let keys = KeySet::from_secrets(std::slice::from_ref(&secret)).unwrap();
     let by = |secret: &[u8]| {
         let key = hmac::Key::new(hmac::HMAC_SHA256, secret);
         token(&json!({ "alg": "HS256", "kid": "any" }), &json!({}), |it| hmac::sign(&key, it).as_ref().to_vec())
     };
     assert_eq!(
-        (judge(&keys, &by(secret.as_bytes())), judge(&keys, &by(b"other"))),
-        (Signature::Right, Signature::Unknown)
+        (verify(&keys, &by(secret.as_bytes())), verify(&keys, &by(b"other"))),
+        (Signature::Valid, Signature::UnknownKey)
     );
-    assert!(Keys::of_secrets(&["short".to_owned()]).is_err() && Keys::of_secrets(&[]).is_err());
-    assert!(Keys::parse(br#"{"keys":[{"kty":"oct","k":"c2VjcmV0"}]}"#).is_err(), "a secret in a set of public keys");
-    assert!(Keys::parse(b"{}").is_err() && Keys::parse(b"<html>").is_err());
+    assert!(KeySet::from_secrets(&["short".to_owned()]).is_err() && KeySet::from_secrets(&[]).is_err());
+    assert!(KeySet::parse(br#"{"keys":[{"kty":"oct","k":"c2VjcmV0"}]}"#).is_err(), "a secret in a set of public keys");
+    assert!(KeySet::parse(b"{}").is_err() && KeySet::parse(b"<html>").is_err());
 }
 
 #[test]
-fn claims_are_there_and_of_their_kind_or_nobody_is_let_in() {
+fn missing_or_mistyped_claims_are_refused() {
     let good =
         json!({ "iss": "https://id", "aud": ["mqtt", "web"], "exp": NOW + 60.0, "sub": "ann", "roles": ["a", "b"] });
     let claims = |claims: &Value| {
@@ -194,7 +194,7 @@ fn claims_are_there_and_of_their_kind_or_nobody_is_let_in() {
 
 proptest! {
     #[test]
-    fn no_password_makes_the_reader_panic(header in "\\PC{0,40}", claims in "\\PC{0,40}", rest in "[-_a-zA-Z0-9.=]{0,20}") {
+    fn token_parser_never_panics(header in "\\PC{0,40}", claims in "\\PC{0,40}", rest in "[-_a-zA-Z0-9.=]{0,20}") {
         let parts = [header.as_str(), &claims].map(|part| BASE64.encode(part)).join(".");
         for password in [format!("{parts}.{rest}"), rest, header] {
             if let Some(token) = Token::parse(password.as_bytes()) {
@@ -223,13 +223,13 @@ async fn unknown_jwt_key_reloads_keys_rarely() {
     };
     write(&[0]);
     let jwt = Jwt::load(&config::Jwt { keys: Some(config::Keys::File(path.clone())), ..settings() }).unwrap();
-    let judge = async |at: usize| jwt.judge(&Token::parse(made(at).as_bytes()).unwrap()).await;
+    let judge = async |at: usize| jwt.verify(&Token::parse(made(at).as_bytes()).unwrap()).await;
     assert_eq!(judge(0).await, Ok(()));
     write(&[0, 1]);
     assert_eq!(judge(1).await, Ok(()));
     write(&[0, 1, 2]);
     assert_eq!(judge(2).await, Err(Denied::BadUserNameOrPassword), "they were read a moment ago");
-    jwt.take(jwt.read_files().unwrap());
+    jwt.install(jwt.read_files().unwrap());
     assert_eq!(judge(2).await, Ok(()));
     std::fs::remove_file(&path).unwrap();
     assert_eq!((judge(0).await, jwt.read_files().is_err()), (Ok(()), true), "what is known serves on");

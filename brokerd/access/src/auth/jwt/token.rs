@@ -5,17 +5,17 @@ use base64::prelude::BASE64_URL_SAFE_NO_PAD;
 use brokerd_config::Jwt;
 use serde_json::{Map, Value};
 
-use crate::auth::claimed::Claimed;
+use crate::auth::login_acl::LoginAcl;
 
 /// The tolerated difference between the clocks of the issuer and this node, in seconds.
-const SKEW: f64 = 60.0;
+const MAX_CLOCK_SKEW: f64 = 60.0;
 const MAX_GROUPS: usize = 64;
 
 #[derive(Debug)]
 pub(super) struct Token<'a> {
     pub(super) algorithm: String,
     /// `kid`
-    pub(super) key: Option<String>,
+    pub(super) key_id: Option<String>,
     pub(super) message: &'a [u8],
     pub(super) signature: Vec<u8>,
     claims: Vec<u8>,
@@ -30,7 +30,7 @@ pub(super) struct Claims {
     /// Microseconds since 1970; 0 if the token has no `iat`.
     pub(super) issued: u64,
     /// The restrictions of the claim `acl`.
-    pub(super) rules: Option<Claimed>,
+    pub(super) rules: Option<LoginAcl>,
 }
 
 impl<'a> Token<'a> {
@@ -44,7 +44,7 @@ impl<'a> Token<'a> {
         // Extensions in `crit` are not supported, so such a token is rejected (RFC 7515, 4.1.11).
         let algorithm = text("alg").filter(|_| !header.contains_key("crit")).unwrap_or_else(|| "none".into());
         let message = &password[..password.len() - signature.len() - 1];
-        Some(Self { algorithm, key: text("kid"), message, signature: part(signature)?, claims: part(claims)? })
+        Some(Self { algorithm, key_id: text("kid"), message, signature: part(signature)?, claims: part(claims)? })
     }
 
     /// Verify the signature first. An error is the reason to reject the token.
@@ -69,22 +69,22 @@ impl<'a> Token<'a> {
         }
         match number("nbf") {
             Some(None) => return Err("its `nbf` is not a number"),
-            Some(Some(from)) if from > now + SKEW => return Err("it is not valid yet"),
+            Some(Some(from)) if from > now + MAX_CLOCK_SKEW => return Err("it is not valid yet"),
             _ => {}
         }
         let username =
             text(&settings.username).ok_or("the claim named by auth.jwt.username is missing or not a text")?.to_owned();
         let groups = settings.groups.as_ref().and_then(|name| claims.get(name));
-        let groups = groups.map_or(Some(Vec::new()), groups_of).ok_or("its groups are not a list of texts")?;
+        let groups = groups.map_or(Some(Vec::new()), parse_groups).ok_or("its groups are not a list of texts")?;
         let issued = number("iat").flatten().unwrap_or_default() * 1e6;
         let acl = claims.get(&settings.acl).filter(|acl| !acl.is_null());
-        let rules = acl.map(Claimed::read).transpose()?;
+        let rules = acl.map(LoginAcl::parse).transpose()?;
         Ok(Claims { username, groups, until: until as u64, issued: issued as u64, rules })
     }
 }
 
 /// Accepts a list of names, or a single name.
-pub(in crate::auth) fn groups_of(value: &Value) -> Option<Vec<String>> {
+pub(in crate::auth) fn parse_groups(value: &Value) -> Option<Vec<String>> {
     match value {
         Value::String(one) => Some(vec![one.clone()]),
         Value::Array(all) if all.len() <= MAX_GROUPS => all.iter().map(|one| one.as_str().map(str::to_owned)).collect(),

@@ -1,7 +1,7 @@
 //! Asks a backend whether a client may connect. A late or unreadable reply counts neither as allow nor as deny.
 
-mod answer;
 pub(super) mod probe;
+mod response;
 mod stored;
 
 use std::sync::Arc;
@@ -9,35 +9,35 @@ use std::sync::Arc;
 use brokerd_config::{self as config, AuthBody, AuthTarget, Authenticator, OnDown};
 use tokio::time::Instant;
 
-use self::answer::{Said, Verdict};
-use self::stored::Stored;
-use super::backend::{Backend, Failure, Request, Values};
-use super::external_auth::Statement;
+use self::response::{LoginReply, Verdict};
+use self::stored::StoredPassword;
+use super::backend::{Backend, Failure, Placeholders, Request};
+use super::external_auth::ExternalLogin;
 use super::file::AccessError;
-use super::identify::Answer;
-use super::recent::{Recent, Tag};
-use super::{Access, Credentials, Denied, Rules};
+use super::identify::LoginResult;
+use super::login_cache::{LoginCache, Tag};
+use super::{Access, Credentials, Denied, Policy};
 
-const REFUSED: usize = 65_536;
+const REFUSAL_CACHE_SIZE: usize = 65_536;
 
-pub(super) struct Login {
+pub(super) struct LoginBackend {
     pub(super) settings: config::AuthLogin,
     pub(super) backend: Arc<Backend>,
     /// Recently refused clients, so that retries do not cause a request each.
-    refused: Arc<Recent<(Instant, Verdict)>>,
+    refused: Arc<LoginCache<(Instant, Verdict)>>,
     /// Recently accepted clients, which may be accepted while the backend is down.
-    accepted: Arc<Recent<Accepted>>,
+    accepted: Arc<LoginCache<Accepted>>,
 }
 
 /// Only a client's latest password counts, so that a replaced password is not accepted again.
 #[derive(Clone)]
 struct Accepted {
     at: Instant,
-    proof: Tag,
-    statement: Statement,
+    password_tag: Tag,
+    login: ExternalLogin,
 }
 
-impl Login {
+impl LoginBackend {
     /// Keeps the caches of `former` if its requests are the same, because the caches bridge an outage.
     pub(super) fn load(
         settings: &config::AuthLogin,
@@ -53,9 +53,9 @@ impl Login {
             (former.refused.clone(), former.accepted.clone())
         } else {
             let (has_accepted, has_refused, _) = sizes(settings);
-            let refused = Recent::new(if has_refused { REFUSED } else { 0 }).map(Arc::new);
+            let refused = LoginCache::new(if has_refused { REFUSAL_CACHE_SIZE } else { 0 }).map(Arc::new);
             refused
-                .zip(Recent::new(if has_accepted { cache_size } else { 0 }).map(Arc::new))
+                .zip(LoginCache::new(if has_accepted { cache_size } else { 0 }).map(Arc::new))
                 .ok_or(AccessError::NoRandomness)?
         };
         Ok(Arc::new(Self { settings: settings.clone(), backend, refused, accepted }))
@@ -66,7 +66,7 @@ impl Login {
     }
 
     /// A custom request may identify a client by something other than a user name.
-    fn is_for(&self, given: &Credentials) -> bool {
+    fn applies_to(&self, given: &Credentials) -> bool {
         let has_certificate = given.connection.as_ref().is_some_and(|it| it.certificate.is_some());
         let wants_login = !given.may_be_anonymous || given.password.is_some() || has_certificate;
         let has_name = given.username.as_ref().is_some_and(|name| !name.is_empty());
@@ -74,8 +74,8 @@ impl Login {
     }
 
     /// Identifies a client for the caches: without and with its password.
-    fn tags(&self, given: &Credentials) -> (Tag, Tag) {
-        let (values, uses) = (Values { client: given, topic: None }, |name| self.settings.backend.uses(name));
+    fn cache_tags(&self, given: &Credentials) -> (Tag, Tag) {
+        let (values, uses) = (Placeholders { client: given, topic: None }, |name| self.settings.backend.uses(name));
         // Devices change their address, and the default request has it whether the service needs it or not.
         let address = Some("peerhost").filter(|_| !self.is_default_request());
         let names = ["cert_subject", "cert_common_name", "listener"].into_iter().chain(address);
@@ -88,56 +88,56 @@ impl Login {
 
 impl Access {
     /// Sets `has_skipped` if the next source is tried because of an outage.
-    pub(super) async fn ask_backend(
+    pub(super) async fn try_backend(
         &self,
-        rules: &Rules,
+        rules: &Policy,
         source: Authenticator,
         given: &Credentials,
         has_skipped: &mut bool,
-    ) -> Answer {
+    ) -> LoginResult {
         let login = source.backend().and_then(|kind| rules.logins.backend(kind));
-        let Some(login) = login.filter(|login| login.is_for(given)) else { return Ok(None) };
-        let request = login.backend.request(&Values { client: given, topic: None });
+        let Some(login) = login.filter(|login| login.applies_to(given)) else { return Ok(None) };
+        let request = login.backend.build_request(&Placeholders { client: given, topic: None });
         let request = request.ok_or(Denied::BadWord("its name, id or password cannot be sent to the login source"))?;
         // A name that the backend has not seen is unverified, and must not select rules or sessions.
         let name = given.username.as_deref().filter(|name| !name.is_empty() && login.settings.backend.uses("username"));
-        let (client, proof) = login.tags(given);
+        let (client, proof) = login.cache_tags(given);
         // The tag includes the address, because the backend may have refused only that.
         let refusal = login.refused.tag("", &proof, &format!("{:?}", given.ip));
         // An old `ignore` counts only if no source follows. Otherwise the next source could accept a client that this
         // backend denies by now.
-        let is_last = given.sources.as_ref().unwrap_or(&rules.logins.asked).last() == Some(&source);
+        let is_last = given.sources.as_ref().unwrap_or(&rules.logins.default_sources).last() == Some(&source);
         let is_refused = |said: &Verdict| is_last || *said != Verdict::Ignore;
         let holds = |(at, said): &(Instant, Verdict)| at.elapsed() < login.settings.refused_for && is_refused(said);
         if let Some((_, said)) = login.refused.get(&refusal).filter(holds) {
             return said.refusal();
         }
-        let guesser = self.guesser(given);
-        self.0.guesses.may_try(guesser).await?;
-        let accepted = || login.accepted.get(&client).filter(|it| it.proof == proof);
-        let said = ask(rules, login, request, given).await;
-        login.backend.note(said.as_ref().err());
+        let guesser = self.throttle_key(given);
+        self.0.throttle.wait_for_attempt(guesser).await?;
+        let accepted = || login.accepted.get(&client).filter(|it| it.password_tag == proof);
+        let said = query_login(rules, login, request, given).await;
+        login.backend.record_result(said.as_ref().err());
         let (verdict, is_counted) = match said {
-            Ok(Said::Verdict(verdict)) => {
+            Ok(LoginReply::Verdict(verdict)) => {
                 let is_no_guess = matches!(verdict, Verdict::Unenforceable(_));
                 (verdict, is_no_guess)
             }
-            Ok(Said::Password(stored, statement)) => {
-                let is_counted = matches!(stored, Stored::Slow(_));
-                let fits = self.fits_stored(given, stored).await?;
+            Ok(LoginReply::Password(stored, statement)) => {
+                let is_counted = matches!(stored, StoredPassword::Slow(_));
+                let fits = self.verify_stored(given, stored).await?;
                 (if fits { Verdict::Allow(statement) } else { Verdict::Deny }, is_counted)
             }
-            Ok(Said::Unclear(why)) => {
-                login.backend.note(Some(&Failure::Down(why)));
+            Ok(LoginReply::Unclear(why)) => {
+                login.backend.record_result(Some(&Failure::Down(why)));
                 if accepted().is_some() {
-                    login.accepted.forget(&client);
+                    login.accepted.remove(&client);
                 }
                 return Err(Denied::Unavailable);
             }
             Err(failure) => {
                 return match (failure, accepted().filter(|it| it.at.elapsed() < login.settings.cache_for)) {
                     (Failure::Busy, _) => Err(Denied::Busy),
-                    (_, Some(cached)) => self.admit_external(rules, given, name, cached.statement),
+                    (_, Some(cached)) => self.admit_external(rules, given, name, cached.login),
                     (_, None) if login.settings.on_down == OnDown::Next => {
                         *has_skipped = true;
                         Ok(None)
@@ -147,37 +147,42 @@ impl Access {
             }
         };
         if let Verdict::Allow(statement) = verdict {
-            let statement = Statement { backend: source.backend(), ..statement };
-            login.accepted.keep(client, Accepted { at: Instant::now(), proof, statement: statement.clone() });
+            let statement = ExternalLogin { backend: source.backend(), ..statement };
+            login.accepted.put(client, Accepted { at: Instant::now(), password_tag: proof, login: statement.clone() });
             return self.admit_external(rules, given, name, statement);
         }
         if accepted().is_some() {
-            login.accepted.forget(&client);
+            login.accepted.remove(&client);
         }
         if is_refused(&verdict) {
             if !is_counted {
-                self.0.guesses.note_new(guesser);
+                self.0.throttle.record_new_failure(guesser);
             }
-            login.refused.keep(refusal, (Instant::now(), verdict.clone()));
+            login.refused.put(refusal, (Instant::now(), verdict.clone()));
         }
         verdict.refusal()
     }
 
-    async fn fits_stored(&self, given: &Credentials, stored: Stored) -> Result<bool, Denied> {
+    async fn verify_stored(&self, given: &Credentials, stored: StoredPassword) -> Result<bool, Denied> {
         let Some(password) = given.password.as_deref() else { return Ok(false) };
         match stored {
-            Stored::Quick(hash) => Ok(hash.fits(password)),
-            Stored::Slow(text) => self.fits(given, password, text).await,
-            Stored::Locked => Ok(false),
+            StoredPassword::Fast(hash) => Ok(hash.verify(password)),
+            StoredPassword::Slow(text) => self.verify_password(given, password, text).await,
+            StoredPassword::Locked => Ok(false),
         }
     }
 }
 
-async fn ask(rules: &Rules, login: &Login, request: Request, given: &Credentials) -> Result<Said, Failure> {
-    let reply = login.backend.ask(request).await?;
-    match answer::read(&reply, &login.settings, given.username.as_deref()).map_err(Failure::Down)? {
-        Said::Verdict(Verdict::Allow(statement)) if !statement.groups.is_empty() && rules.table.is_none() => {
-            Ok(Said::Unclear(
+async fn query_login(
+    rules: &Policy,
+    login: &LoginBackend,
+    request: Request,
+    given: &Credentials,
+) -> Result<LoginReply, Failure> {
+    let reply = login.backend.query(request).await?;
+    match response::parse_reply(&reply, &login.settings, given.username.as_deref()).map_err(Failure::Down)? {
+        LoginReply::Verdict(Verdict::Allow(statement)) if !statement.groups.is_empty() && rules.user_db.is_none() => {
+            Ok(LoginReply::Unclear(
                 "its answer contains groups, which need the user database: set auth.identities = true".into(),
             ))
         }

@@ -2,14 +2,14 @@
 
 use std::sync::Arc;
 
-use super::{Login, answer};
+use super::{LoginBackend, response};
 use crate::auth::Credentials;
-use crate::auth::backend::Values;
+use crate::auth::backend::Placeholders;
 
-pub(in crate::auth) async fn run(login: Arc<Login>, client: Credentials) -> Result<(), String> {
-    let reply = login.backend.probe(&Values { client: &client, topic: None }).await?;
-    match answer::read(&reply, &login.settings, client.username.as_deref())? {
-        answer::Said::Unclear(why) => Err(why),
+pub(in crate::auth) async fn run(login: Arc<LoginBackend>, client: Credentials) -> Result<(), String> {
+    let reply = login.backend.probe(&Placeholders { client: &client, topic: None }).await?;
+    match response::parse_reply(&reply, &login.settings, client.username.as_deref())? {
+        response::LoginReply::Unclear(why) => Err(why),
         _ => Ok(()),
     }
 }

@@ -6,25 +6,25 @@ use brokerd_config::{HashDigest, PasswordHash};
 use md5::{Digest, Md5};
 use ring::digest;
 
-use crate::auth::hash::{Hash, hexadecimal};
+use crate::auth::hash::{Hash, decode_hex};
 
-pub(super) enum Stored {
+pub(super) enum StoredPassword {
     /// The user has no password, so none matches.
     Locked,
-    Quick(Quick),
+    Fast(FastHash),
     /// A text for [`Hash`]. It must be verified on the password threads.
     Slow(Arc<str>),
 }
 
-pub(super) struct Quick {
+pub(super) struct FastHash {
     /// `None` for a plain password.
     digest: Option<HashDigest>,
-    before: Vec<u8>,
-    after: Vec<u8>,
+    salt_prefix: Vec<u8>,
+    salt_suffix: Vec<u8>,
     expected: Vec<u8>,
 }
 
-impl Stored {
+impl StoredPassword {
     /// An error never contains the hash.
     pub(super) fn new(format: PasswordHash, hash: &[u8], salt: &[u8]) -> Result<Self, String> {
         if hash.is_empty() {
@@ -35,9 +35,14 @@ impl Stored {
         let (digest, before, after) = match format {
             PasswordHash::Plain => {
                 let (before, after) = (Vec::new(), Vec::new());
-                return Ok(Self::Quick(Quick { digest: None, before, after, expected: hash.to_vec() }));
+                return Ok(Self::Fast(FastHash {
+                    digest: None,
+                    salt_prefix: before,
+                    salt_suffix: after,
+                    expected: hash.to_vec(),
+                }));
             }
-            PasswordHash::Auto => return Self::slow(&text).map_err(wrong),
+            PasswordHash::Auto => return Self::parse_slow(&text).map_err(wrong),
             PasswordHash::Pbkdf2(digest, rounds) => {
                 let name = match digest {
                     HashDigest::Md5 => "md5",
@@ -46,28 +51,33 @@ impl Stored {
                     HashDigest::Sha512 => "sha512",
                 };
                 let salt: String = salt.iter().map(|byte| format!("{byte:02x}")).collect();
-                return Self::slow(&format!("$pbkdf2:{name}:{rounds}:hex${salt}${text}")).map_err(wrong);
+                return Self::parse_slow(&format!("$pbkdf2:{name}:{rounds}:hex${salt}${text}")).map_err(wrong);
             }
             PasswordHash::Unsalted(digest) => (digest, &[][..], &[][..]),
             PasswordHash::SaltFirst(digest) => (digest, salt, &[][..]),
             PasswordHash::SaltLast(digest) => (digest, &[][..], salt),
         };
         let length = hash_of(digest, &[]).len();
-        let expected = hexadecimal(&text).filter(|bytes| bytes.len() == length);
+        let expected = decode_hex(&text).filter(|bytes| bytes.len() == length);
         let expected = expected.ok_or_else(|| wrong(format!("expected {} hexadecimal digits", 2 * length)))?;
-        Ok(Self::Quick(Quick { digest: Some(digest), before: before.to_vec(), after: after.to_vec(), expected }))
+        Ok(Self::Fast(FastHash {
+            digest: Some(digest),
+            salt_prefix: before.to_vec(),
+            salt_suffix: after.to_vec(),
+            expected,
+        }))
     }
 
-    fn slow(text: &str) -> Result<Self, String> {
+    fn parse_slow(text: &str) -> Result<Self, String> {
         // The reason could quote the beginning of a plain password.
         let why = |_| "it is no complete hash of a supported kind and cost".to_owned();
         Hash::parse(text).map(|_| Self::Slow(text.into())).map_err(why)
     }
 }
 
-impl Quick {
-    pub(super) fn fits(&self, password: &[u8]) -> bool {
-        let given = [&self.before, password, &self.after].concat();
+impl FastHash {
+    pub(super) fn verify(&self, password: &[u8]) -> bool {
+        let given = [&self.salt_prefix, password, &self.salt_suffix].concat();
         let given = self.digest.map_or_else(|| given.clone(), |digest| hash_of(digest, &given));
         // The time of this comparison says nothing about the stored value.
         hash_of(HashDigest::Sha256, &given) == hash_of(HashDigest::Sha256, &self.expected)
@@ -90,11 +100,11 @@ mod tests {
 
     use super::*;
 
-    fn fits(format: PasswordHash, hash: &str, salt: &str, password: &str) -> bool {
-        match Stored::new(format, hash.as_bytes(), salt.as_bytes()).unwrap() {
-            Stored::Locked => false,
-            Stored::Quick(quick) => quick.fits(password.as_bytes()),
-            Stored::Slow(text) => Hash::parse(&text).unwrap().fits(password.as_bytes(), &mut Vec::new()),
+    fn verify(format: PasswordHash, hash: &str, salt: &str, password: &str) -> bool {
+        match StoredPassword::new(format, hash.as_bytes(), salt.as_bytes()).unwrap() {
+            StoredPassword::Locked => false,
+            StoredPassword::Fast(quick) => quick.verify(password.as_bytes()),
+            StoredPassword::Slow(text) => Hash::parse(&text).unwrap().verify(password.as_bytes(), &mut Vec::new()),
         }
     }
 
@@ -111,16 +121,16 @@ mod tests {
             (PasswordHash::SaltLast(Sha256), sha256, "", "abc"),
             (PasswordHash::Pbkdf2(Sha1, 2), "ea6c014dc72d6f8ccd1ed92ace1d41f0d8de8957", "salt", "password"),
         ] {
-            assert!(fits(format, hash, salt, password), "{format:?}");
-            assert!(!fits(format, hash, salt, "other") && !fits(format, hash, salt, ""), "{format:?}");
-            assert!(!fits(format, "", salt, ""), "{format:?}");
+            assert!(verify(format, hash, salt, password), "{format:?}");
+            assert!(!verify(format, hash, salt, "other") && !verify(format, hash, salt, ""), "{format:?}");
+            assert!(!verify(format, "", salt, ""), "{format:?}");
         }
     }
 
     #[test]
     fn error_does_not_quote_the_stored_password() {
         for format in [PasswordHash::Auto, PasswordHash::Unsalted(HashDigest::Md5)] {
-            let why = Stored::new(format, b"$hunter2$", b"").err().unwrap();
+            let why = StoredPassword::new(format, b"$hunter2$", b"").err().unwrap();
             assert!(why.contains("password_hash") && !why.contains("hunter"), "{why}");
         }
     }

@@ -7,9 +7,9 @@ use brokerd_config::{Authz, BackendKind};
 use hashbrown::{DefaultHashBuilder, HashTable};
 use mqtt::Time;
 
-use super::External;
-use super::answer::Answer;
-use crate::auth::backend::{Failure, Topic};
+use super::ExternalSource;
+use super::response::AuthzReply;
+use crate::auth::backend::{Failure, TopicAccess};
 
 /// How long a failure is cached. Otherwise each waiting packet of a client would wait for its own timeout.
 const RETRY_DELAY: Duration = Duration::from_secs(1);
@@ -28,26 +28,26 @@ impl<'a> Key<'a> {
 }
 
 /// Two queries are equal if one reply serves both.
-pub struct Question {
-    pub(super) source: External,
+pub struct AuthzQuery {
+    pub(super) source: ExternalSource,
     name: Box<str>,
     /// Its `name` is empty.
-    topic: Topic<'static>,
+    topic: TopicAccess<'static>,
     pub(super) generation: u64,
     /// An operator simulates this client, so the reply must not serve a real client during an outage.
-    pub(super) is_trial: bool,
+    pub(super) is_simulated: bool,
 }
 
-impl Question {
-    pub(in crate::auth) fn new(source: &External, topic: Topic<'_>) -> Self {
+impl AuthzQuery {
+    pub(in crate::auth) fn new(source: &ExternalSource, topic: TopicAccess<'_>) -> Self {
         let generation = source.backend.generation();
-        let Topic { name, is_publish, qos, retain } = topic;
-        let topic = Topic { name: "", is_publish, qos, retain };
-        Self { source: source.clone(), name: name.into(), topic, generation, is_trial: false }
+        let TopicAccess { name, is_publish, qos, retain } = topic;
+        let topic = TopicAccess { name: "", is_publish, qos, retain };
+        Self { source: source.clone(), name: name.into(), topic, generation, is_simulated: false }
     }
 
-    pub(super) fn topic(&self) -> Topic<'_> {
-        Topic { name: &self.name, ..self.topic }
+    pub(super) fn topic(&self) -> TopicAccess<'_> {
+        TopicAccess { name: &self.name, ..self.topic }
     }
 
     pub(super) fn key(&self) -> Key<'_> {
@@ -55,46 +55,46 @@ impl Question {
     }
 }
 
-impl PartialEq for Question {
+impl PartialEq for AuthzQuery {
     fn eq(&self, other: &Self) -> bool {
         self.key() == other.key()
     }
 }
 
-impl Eq for Question {}
+impl Eq for AuthzQuery {}
 
-impl Hash for Question {
+impl Hash for AuthzQuery {
     fn hash<H: Hasher>(&self, state: &mut H) {
         self.key().hash(state);
     }
 }
 
-pub(super) struct Reply {
-    pub(super) question: Question,
-    pub(super) answer: Result<Answer, Failure>,
+pub(super) struct QueryResult {
+    pub(super) question: AuthzQuery,
+    pub(super) answer: Result<AuthzReply, Failure>,
     /// After a failure: the node's last cached reply, with its age.
-    pub(super) last: Option<(Answer, Duration)>,
+    pub(super) fallback: Option<(AuthzReply, Duration)>,
 }
 
-pub struct Answers(pub(super) Vec<Reply>);
+pub struct QueryResults(pub(super) Vec<QueryResult>);
 
-impl Answers {
+impl QueryResults {
     /// Whether the cache was cleared while a query was pending.
     #[must_use]
     pub fn are_outdated(&self) -> bool {
-        self.0.iter().any(|Reply { question, .. }| question.generation != question.source.backend.generation())
+        self.0.iter().any(|QueryResult { question, .. }| question.generation != question.source.backend.generation())
     }
 
     #[must_use]
     pub fn errors(&self) -> usize {
-        self.0.iter().filter(|reply| matches!(reply.answer, Err(_) | Ok(Answer::Unclear(_)))).count()
+        self.0.iter().filter(|reply| matches!(reply.answer, Err(_) | Ok(AuthzReply::Unclear(_)))).count()
     }
 }
 
 struct Entry {
     tag: u8,
     topic: Box<str>,
-    answer: Answer,
+    answer: AuthzReply,
     generation: u64,
     serial: u64,
     valid_until: Time,
@@ -115,24 +115,25 @@ impl Entry {
 /// New replies are pinned until [`Self::unpin`]: they neither expire nor get evicted. So the packet that waited for
 /// them gets its decision, however small the cache is.
 #[derive(Default)]
-pub struct Decisions {
+pub struct DecisionCache {
     entries: HashTable<Entry>,
     hasher: DefaultHashBuilder,
     next_serial: u64,
     first_pinned: u64,
 }
 
-impl Decisions {
+impl DecisionCache {
     pub const fn unpin(&mut self) {
         self.first_pinned = self.next_serial;
     }
 
     /// While a source is unresponsive, keeps using the expired reply to this query until the new one arrives. Returns
     /// false if the client must wait.
-    pub fn prolong(&mut self, question: &Question, now: Time) -> bool {
+    pub fn prolong(&mut self, question: &AuthzQuery, now: Time) -> bool {
         let key = question.key();
         let entry = self.entries.find_mut(self.hasher.hash_one(key), |entry| entry.key() == key);
-        let entry = entry.filter(|it| it.is_fallback(question.generation, now) && question.source.backend.is_silent());
+        let entry =
+            entry.filter(|it| it.is_fallback(question.generation, now) && question.source.backend.is_unresponsive());
         entry.map(|entry| entry.valid_until = entry.stale_until).is_some()
     }
 
@@ -141,9 +142,9 @@ impl Decisions {
         self.entries.find(self.hasher.hash_one(key), |entry| entry.key() == key)
     }
 
-    pub(super) fn learn(&mut self, answers: Answers, config: &Authz, now: Time) {
+    pub(super) fn insert_all(&mut self, answers: QueryResults, config: &Authz, now: Time) {
         let after = |time: Duration| Time(now.0.saturating_add(u64::try_from(time.as_millis()).unwrap_or(u64::MAX)));
-        for Reply { question, answer, last } in answers.0 {
+        for QueryResult { question, answer, fallback: last } in answers.0 {
             let (key, generation) = (question.key(), question.generation);
             let hash = self.hasher.hash_one(key);
             let former = self.entries.find_entry(hash, |entry| entry.key() == key).ok().map(|it| it.remove().0);
@@ -151,10 +152,10 @@ impl Decisions {
             let former = former.filter(|it| it.is_fallback(current, now)).map(|it| (it.answer, it.stale_until));
             let last = last.and_then(|(answer, age)| Some((answer, after(config.stale_for.checked_sub(age)?))));
             let (answer, valid_until, stale_until) = match (answer, last.or(former)) {
-                (Ok(answer @ Answer::Unclear(_)), _) => (answer, after(RETRY_DELAY), now),
+                (Ok(answer @ AuthzReply::Unclear(_)), _) => (answer, after(RETRY_DELAY), now),
                 (Ok(answer), _) => (answer, after(config.cache_for), after(config.stale_for)),
                 (Err(_), Some((answer, until))) => (answer, after(RETRY_DELAY).min(until), until),
-                (Err(failure), None) => (Answer::Failed(failure.to_string().into()), after(RETRY_DELAY), now),
+                (Err(failure), None) => (AuthzReply::Failed(failure.to_string().into()), after(RETRY_DELAY), now),
             };
             let (tag, topic, serial) = (key.tag, key.topic.into(), self.next_serial);
             let entry = Entry { tag, topic, answer, generation, serial, valid_until, stale_until };
@@ -183,32 +184,32 @@ impl Decisions {
 
 /// The cached replies that a check may use.
 #[derive(Clone, Copy, Default)]
-pub struct Known<'a> {
-    decisions: Option<&'a Decisions>,
+pub struct CacheView<'a> {
+    decisions: Option<&'a DecisionCache>,
     /// `None` if expired replies count too.
     now: Option<Time>,
 }
 
-impl<'a> Known<'a> {
+impl<'a> CacheView<'a> {
     #[must_use]
-    pub const fn at(decisions: Option<&'a Decisions>, now: Time) -> Self {
+    pub const fn at(decisions: Option<&'a DecisionCache>, now: Time) -> Self {
         Self { decisions, now: Some(now) }
     }
 
     /// For a check that repeats one that has just passed.
     #[must_use]
-    pub const fn any(decisions: &'a Decisions) -> Self {
+    pub const fn any(decisions: &'a DecisionCache) -> Self {
         Self { decisions: Some(decisions), now: None }
     }
 
     /// Whether the rules of a database depend on the client's certificate.
-    pub(in crate::auth) fn names_certificate(self) -> bool {
+    pub(in crate::auth) fn uses_certificate(self) -> bool {
         let mut entries = self.decisions.into_iter().flat_map(|decisions| &decisions.entries);
-        entries.any(|entry| matches!(&entry.answer, Answer::Rules(rules) if rules.names_certificate))
+        entries.any(|entry| matches!(&entry.answer, AuthzReply::Rules(rules) if rules.uses_certificate))
     }
 
     #[inline]
-    pub(in crate::auth) fn answer(self, source: &External, topic: Topic<'_>) -> Option<&'a Answer> {
+    pub(in crate::auth) fn get(self, source: &ExternalSource, topic: TopicAccess<'_>) -> Option<&'a AuthzReply> {
         let decisions = self.decisions?;
         let entry = decisions.find(source.key(topic))?;
         let is_valid = |now| now < entry.valid_until && entry.generation == source.backend.generation();

@@ -1,11 +1,11 @@
 //! External authorization sources. A check never waits for a source: it reads the replies that the connection has
 //! [cached](DecisionCache). If a reply is missing, the caller [queries the source](Policy::ask) and repeats the check.
 
-mod answer;
 mod cache;
+mod database_rules;
 mod fallback;
-mod listed;
 pub(super) mod probe;
+mod response;
 #[cfg(test)]
 mod tests;
 
@@ -17,21 +17,21 @@ use mqtt::Time;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, timeout_at};
 
-pub(super) use self::answer::{Answer, has_result};
-pub use self::cache::{Answers, Decisions, Known, Question};
-use self::cache::{Key, Reply};
+pub use self::cache::{AuthzQuery, CacheView, DecisionCache, QueryResults};
+use self::cache::{Key, QueryResult};
 use self::fallback::Fallback;
+pub(super) use self::response::{AuthzReply, has_result};
 use super::authorize::Check;
-use super::backend::{Backend, Failure, Topic, Values};
-use super::file::{AccessError, BadFiles};
-use super::{Action, Credentials, Rules};
+use super::backend::{Backend, Failure, Placeholders, TopicAccess};
+use super::file::{AccessError, OnBadFile};
+use super::{Action, Credentials, Policy};
 
 /// The limit for one packet, so that a long SUBSCRIBE leaves connections to other clients.
 const MAX_CONCURRENT: usize = 8;
 /// The time for all queries of one call.
 const TIMEOUT: Duration = Duration::from_secs(30);
 
-pub(super) struct Permissions {
+pub(super) struct AuthzSources {
     pub(super) config: Authz,
     pub(super) order: Box<[Source]>,
     pub(super) has_backends: bool,
@@ -44,11 +44,11 @@ pub(super) struct Permissions {
 pub(super) enum Source {
     File,
     Identities,
-    External(External),
+    External(ExternalSource),
 }
 
 #[derive(Clone)]
-pub(super) struct External {
+pub(super) struct ExternalSource {
     pub(super) backend: Arc<Backend>,
     /// The values that the request contains. A cached reply applies regardless of the other values.
     has_topic: bool,
@@ -57,22 +57,22 @@ pub(super) struct External {
     has_retain: bool,
 }
 
-impl Default for Permissions {
+impl Default for AuthzSources {
     fn default() -> Self {
         let order = [Source::File, Source::Identities].into();
         Self { config: Authz::default(), order, has_backends: false, restricts: false, fallback: None }
     }
 }
 
-impl std::fmt::Debug for Permissions {
+impl std::fmt::Debug for AuthzSources {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("Permissions").field("has_backends", &self.has_backends).finish_non_exhaustive()
     }
 }
 
-impl Permissions {
+impl AuthzSources {
     /// Reads the files of the sources. An unchanged backend keeps its connections, and its cached replies stay valid.
-    pub(super) fn read(&self, auth: &Auth, bad: &mut BadFiles) -> Result<Self, AccessError> {
+    pub(super) fn read(&self, auth: &Auth, bad: &mut OnBadFile) -> Result<Self, AccessError> {
         let (config, mut order) = (&auth.authz, Vec::new());
         for source in config.order() {
             order.push(match source {
@@ -81,8 +81,8 @@ impl Permissions {
                 Authorizer::Backend(kind) => {
                     let Some(settings) = config.backends.iter().find(|it| it.kind == kind) else { continue };
                     let former = self.backends().find(|it| it.settings.kind == kind);
-                    Source::External(External {
-                        backend: bad.or_former(Backend::load(settings, former), former.cloned())?,
+                    Source::External(ExternalSource {
+                        backend: bad.or_previous(Backend::load(settings, former), former.cloned())?,
                         has_topic: settings.uses("topic"),
                         has_action: settings.uses("action") || settings.uses("access"),
                         has_qos: settings.uses("qos"),
@@ -98,14 +98,19 @@ impl Permissions {
         Ok(Self { config: config.clone(), order: order.into(), has_backends, restricts, fallback })
     }
 
-    fn reply(&self, question: Question, client: &Credentials, answer: Result<Answer, Failure>) -> Reply {
+    fn finish_query(
+        &self,
+        question: AuthzQuery,
+        client: &Credentials,
+        answer: Result<AuthzReply, Failure>,
+    ) -> QueryResult {
         if let (Some(fallback), Ok(answer)) = (&self.fallback, &answer)
-            && !question.is_trial
+            && !question.is_simulated
         {
-            fallback.keep(&question, client, answer);
+            fallback.insert(&question, client, answer);
         }
         let last = self.fallback.as_ref().filter(|_| answer.is_err()).and_then(|it| it.get(&question, client));
-        Reply { question, answer, last }
+        QueryResult { question, answer, fallback: last }
     }
 
     pub(super) fn backends(&self) -> impl Iterator<Item = &Arc<Backend>> {
@@ -113,8 +118,8 @@ impl Permissions {
     }
 }
 
-impl External {
-    fn key<'a>(&self, topic: Topic<'a>) -> Key<'a> {
+impl ExternalSource {
+    fn key<'a>(&self, topic: TopicAccess<'a>) -> Key<'a> {
         let bits = u8::from(self.has_action && topic.is_publish)
             | u8::from(self.has_retain && topic.retain) << 1
             | if self.has_qos { topic.qos << 2 } else { 0 };
@@ -124,17 +129,17 @@ impl External {
 
 impl<'a> Check<'a> {
     /// The access that an external source is queried about; `None` if external sources do not decide this action.
-    pub(super) fn topic(&self, action: Action<'a>) -> Option<Topic<'a>> {
+    pub(super) fn topic(&self, action: Action<'a>) -> Option<TopicAccess<'a>> {
         let (name, is_publish) = match action {
             Action::Publish(topic) => (topic, true),
             Action::Subscribe(filter) => (mqtt::topic::parse_share_or_queue(filter).map_or(filter, |it| it.1), false),
             Action::Receive(_) => return None,
         };
-        Some(Topic { name, is_publish, qos: self.qos, retain: self.retain })
+        Some(TopicAccess { name, is_publish, qos: self.qos, retain: self.retain })
     }
 }
 
-impl Rules {
+impl Policy {
     /// Whether a check can have to wait for an external source.
     #[must_use]
     pub const fn has_authorizers(&self) -> bool {
@@ -142,7 +147,7 @@ impl Rules {
     }
 
     /// Queries the sources. `client` has the verified user name, and no password.
-    pub async fn ask(&self, client: Arc<Credentials>, questions: Vec<Question>) -> Answers {
+    pub async fn ask(&self, client: Arc<Credentials>, questions: Vec<AuthzQuery>) -> QueryResults {
         let deadline = Instant::now() + TIMEOUT;
         let (mut waiting, mut running, mut replies) = (questions.into_iter(), JoinSet::new(), Vec::new());
         let mut failure: Option<Failure> = None;
@@ -152,15 +157,18 @@ impl Rules {
             {
                 // The other filters of a SUBSCRIBE do not wait for a source that has just failed.
                 if let Some(failure) = &failure {
-                    replies.push(self.permissions.reply(question, &client, Err(failure.clone())));
+                    replies.push(self.permissions.finish_query(question, &client, Err(failure.clone())));
                     continue;
                 }
                 let client = client.clone();
                 running.spawn(brokerd_base::boxed(async move {
-                    let answer = timeout_at(deadline, ask(&question, &client)).await.unwrap_or(Err(Failure::Busy));
+                    let answer =
+                        timeout_at(deadline, run_query(&question, &client)).await.unwrap_or(Err(Failure::Busy));
                     match &answer {
-                        Ok(Answer::Unclear(why)) => question.source.backend.note(Some(&Failure::Down(why.to_string()))),
-                        answer => question.source.backend.note(answer.as_ref().err()),
+                        Ok(AuthzReply::Unclear(why)) => {
+                            question.source.backend.record_result(Some(&Failure::Down(why.to_string())))
+                        }
+                        answer => question.source.backend.record_result(answer.as_ref().err()),
                     }
                     (question, answer)
                 }));
@@ -168,40 +176,45 @@ impl Rules {
             let Some(reply) = running.join_next().await else { break };
             let Ok((question, answer)) = reply else { continue }; // a panic there is already in the log
             failure = failure.or_else(|| answer.as_ref().err().cloned());
-            replies.push(self.permissions.reply(question, &client, answer));
+            replies.push(self.permissions.finish_query(question, &client, answer));
         }
-        Answers(replies)
+        QueryResults(replies)
     }
 
     /// Collects all replies for one check, without the cache of a connection. They do not expire in the result.
-    pub async fn ask_about(&self, check: &Check<'_>, client: Credentials) -> Decisions {
-        self.collect_answers(check, client, false).await
+    pub async fn ask_about(&self, check: &Check<'_>, client: Credentials) -> DecisionCache {
+        self.collect_replies(check, client, false).await
     }
 
-    pub(super) async fn collect_answers(&self, check: &Check<'_>, client: Credentials, is_trial: bool) -> Decisions {
-        let (client, mut decisions) = (Arc::new(client), Decisions::default());
+    pub(super) async fn collect_replies(
+        &self,
+        check: &Check<'_>,
+        client: Credentials,
+        is_trial: bool,
+    ) -> DecisionCache {
+        let (client, mut decisions) = (Arc::new(client), DecisionCache::default());
         for _ in self.permissions.backends() {
-            let Some(mut question) = self.question(check, Known::any(&decisions)) else { break };
-            question.is_trial = is_trial;
+            let Some(mut question) = self.question(check, CacheView::any(&decisions)) else { break };
+            question.is_simulated = is_trial;
             let answers = self.ask(client.clone(), vec![question]).await;
             self.learn(&mut decisions, answers, Time::default());
         }
         decisions
     }
 
-    pub fn learn(&self, decisions: &mut Decisions, answers: Answers, now: Time) {
-        decisions.learn(answers, &self.permissions.config, now);
+    pub fn learn(&self, decisions: &mut DecisionCache, answers: QueryResults, now: Time) {
+        decisions.insert_all(answers, &self.permissions.config, now);
     }
 
     /// Limits the cache to `authz.cache_size`.
-    pub fn trim(&self, decisions: &mut Decisions) {
+    pub fn trim(&self, decisions: &mut DecisionCache) {
         decisions.trim(self.permissions.config.cache_size);
     }
 }
 
-async fn ask(question: &Question, client: &Credentials) -> Result<Answer, Failure> {
-    let (backend, values) = (&question.source.backend, Values { client, topic: Some(question.topic()) });
-    let Some(request) = backend.request(&values) else { return Ok(Answer::Unsendable) };
-    let reply = backend.ask(request).await?;
-    answer::read(&reply, backend.settings.kind, &values).map_err(Failure::Down)
+async fn run_query(question: &AuthzQuery, client: &Credentials) -> Result<AuthzReply, Failure> {
+    let (backend, values) = (&question.source.backend, Placeholders { client, topic: Some(question.topic()) });
+    let Some(request) = backend.build_request(&values) else { return Ok(AuthzReply::Unsendable) };
+    let reply = backend.query(request).await?;
+    response::parse_reply(&reply, backend.settings.kind, &values).map_err(Failure::Down)
 }

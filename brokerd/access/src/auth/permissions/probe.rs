@@ -2,16 +2,16 @@
 
 use std::sync::Arc;
 
-use super::answer;
+use super::response;
 use crate::auth::Credentials;
-use crate::auth::backend::{Backend, Topic, Values};
+use crate::auth::backend::{Backend, Placeholders, TopicAccess};
 
 pub(in crate::auth) async fn run(backend: Arc<Backend>, client: Credentials) -> Result<(), String> {
-    let topic = Topic { name: &client.client_id, is_publish: true, qos: 0, retain: false };
-    let values = Values { client: &client, topic: Some(topic) };
+    let topic = TopicAccess { name: &client.client_id, is_publish: true, qos: 0, retain: false };
+    let values = Placeholders { client: &client, topic: Some(topic) };
     let reply = backend.probe(&values).await?;
-    match answer::read(&reply, backend.settings.kind, &values)? {
-        answer::Answer::Unclear(why) => Err(why.into()),
+    match response::parse_reply(&reply, backend.settings.kind, &values)? {
+        response::AuthzReply::Unclear(why) => Err(why.into()),
         _ => Ok(()),
     }
 }

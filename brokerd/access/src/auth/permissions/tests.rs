@@ -5,13 +5,13 @@ use std::net::Ipv4Addr;
 use brokerd_config as config;
 use store::lookup::{Cell, Rows};
 
-use super::listed::Listed;
+use super::database_rules::DatabaseRules;
 use super::*;
 use crate::auth::{Access, Identity, Principal, Verdict};
 
 const SERVICE: &str = "authz.http.url=http://127.0.0.1:1/";
 
-fn rules(set: &[&str]) -> Arc<Rules> {
+fn policy(set: &[&str]) -> Arc<Policy> {
     let set = set.iter().chain(&["node.data_dir=/nonexistent"]).map(|it| (*it).to_owned()).collect();
     let config = config::load(&config::Sources { set, node_name: Some("n1".into()), ..<_>::default() }).unwrap();
     Access::load(&config.auth).unwrap().rules()
@@ -19,26 +19,31 @@ fn rules(set: &[&str]) -> Arc<Rules> {
 
 /// A connection whose queries the test answers.
 struct Client {
-    rules: Arc<Rules>,
-    decisions: Decisions,
-    asked: usize,
+    rules: Arc<Policy>,
+    decisions: DecisionCache,
+    queries: usize,
 }
 
 impl Client {
     fn new(set: &[&str]) -> Self {
-        Self { rules: rules(&[set, &[SERVICE]].concat()), decisions: Decisions::default(), asked: 0 }
+        Self { rules: policy(&[set, &[SERVICE]].concat()), decisions: DecisionCache::default(), queries: 0 }
     }
 
     /// `answer` is `None` during an outage.
     fn publish(&mut self, topic: &str, second: u64, answer: Option<bool>) -> Verdict {
         let (identity, now) = (Identity::new(Principal::Anonymous, Ipv4Addr::LOCALHOST.into()), Time(second * 1000));
         let check = Check::new("c", &identity, Action::Publish(topic));
-        if let Some(question) = self.rules.question(&check, Known::at(Some(&self.decisions), now)) {
-            let answer = answer.map(|allows| if allows { Answer::Allow } else { Answer::Deny }).ok_or(Failure::Busy);
-            self.rules.learn(&mut self.decisions, Answers(vec![Reply { question, answer, last: None }]), now);
-            self.asked += 1;
+        if let Some(question) = self.rules.question(&check, CacheView::at(Some(&self.decisions), now)) {
+            let answer =
+                answer.map(|allows| if allows { AuthzReply::Allow } else { AuthzReply::Deny }).ok_or(Failure::Busy);
+            self.rules.learn(
+                &mut self.decisions,
+                QueryResults(vec![QueryResult { question, answer, fallback: None }]),
+                now,
+            );
+            self.queries += 1;
         }
-        let verdict = self.rules.check(&check, Known::at(Some(&self.decisions), now));
+        let verdict = self.rules.check(&check, CacheView::at(Some(&self.decisions), now));
         self.decisions.unpin();
         self.rules.trim(&mut self.decisions);
         verdict
@@ -52,7 +57,7 @@ fn answer_is_cached_until_it_expires_or_is_cleared() {
     assert_eq!(client.publish("a", 59, Some(false)), Verdict::Allow);
     assert_eq!(client.publish("a", 60, Some(false)), Verdict::Deny);
     client.rules.permissions.backends().for_each(|backend| backend.invalidate());
-    assert_eq!((client.publish("a", 61, Some(true)), client.asked), (Verdict::Allow, 3));
+    assert_eq!((client.publish("a", 61, Some(true)), client.queries), (Verdict::Allow, 3));
 }
 
 #[test]
@@ -63,12 +68,12 @@ fn every_message_is_decided_without_a_cache() {
 }
 
 #[test]
-fn cache_has_its_size() {
+fn cache_is_bounded() {
     let mut client = Client::new(&[]);
     for number in 0..320 {
         client.publish(&(number % 32).to_string(), 0, Some(true));
     }
-    assert_eq!(client.asked, 32, "topics that fit are asked once");
+    assert_eq!(client.queries, 32, "topics that fit are asked once");
     for number in 0..1000 {
         assert_eq!(client.publish(&number.to_string(), 0, Some(true)), Verdict::Allow);
         assert!(client.decisions.len() <= 32);
@@ -93,20 +98,24 @@ fn outage_uses_old_answers_only_if_configured() {
     assert_eq!(client.publish("b", 100, None), Verdict::Failed, "a cleared answer is gone");
 }
 
-fn listed(client_id: &str, columns: &[&str], lines: &[&[&str]]) -> Result<Listed, String> {
+fn database_rules(client_id: &str, columns: &[&str], lines: &[&[&str]]) -> Result<DatabaseRules, String> {
     let mut rows = Rows::default();
     rows.columns = columns.iter().map(|name| (*name).to_owned()).collect();
     for line in lines {
         rows.push(line.iter().map(|cell| Cell::Text(cell.as_bytes().to_vec())).collect()).unwrap();
     }
-    let values = Values { client: &Credentials { client_id: client_id.into(), ..<_>::default() }, topic: None };
-    if columns[0] == "field" { Listed::of_hash(&rows, &values) } else { Listed::of_rows(&rows, &values) }
+    let values = Placeholders { client: &Credentials { client_id: client_id.into(), ..<_>::default() }, topic: None };
+    if columns[0] == "field" {
+        DatabaseRules::from_redis_hash(&rows, &values)
+    } else {
+        DatabaseRules::from_rows(&rows, &values)
+    }
 }
 
 const COLUMNS: [&str; 5] = ["permission", "action", "topic", "qos", "retain"];
 
-const fn topic(name: &str, is_publish: bool) -> Topic<'_> {
-    Topic { name, is_publish, qos: 0, retain: false }
+const fn topic(name: &str, is_publish: bool) -> TopicAccess<'_> {
+    TopicAccess { name, is_publish, qos: 0, retain: false }
 }
 
 #[test]
@@ -117,7 +126,7 @@ fn long_list_decides_like_a_short_one() {
             for action in ["publish", "subscribe", "all"] {
                 let lines: [&[&str]; 2] = [&[first, action, &filter], &[second, "all", "a/+"]];
                 let padded = [&[&["allow", "all", "unused"][..]; 70][..], &lines].concat();
-                let [short, long] = [&lines[..], &padded].map(|lines| listed("c", &COLUMNS, lines).unwrap());
+                let [short, long] = [&lines[..], &padded].map(|lines| database_rules("c", &COLUMNS, lines).unwrap());
                 for asked in FILTERS.iter().flat_map(|it| [topic(it, false), topic(it, !it.contains(['+', '#']))]) {
                     assert_eq!(long.allows(asked), short.allows(asked), "{lines:?} {}", asked.name);
                 }
@@ -135,26 +144,26 @@ fn first_matching_row_decides() {
         &["allow", "all", "a/#"],
         &["allow", "subscribe", "eq b/+"],
     ];
-    let rules = listed("c", &COLUMNS, &lines).unwrap();
+    let rules = database_rules("c", &COLUMNS, &lines).unwrap();
     assert_eq!(rules.allows(topic("a/1", true)), Some(true));
-    assert_eq!(rules.allows(Topic { qos: 2, ..topic("a/1", true) }), Some(false));
+    assert_eq!(rules.allows(TopicAccess { qos: 2, ..topic("a/1", true) }), Some(false));
     assert_eq!(rules.allows(topic("a/kept", true)), Some(true));
-    assert_eq!(rules.allows(Topic { retain: true, ..topic("a/kept", true) }), Some(false));
+    assert_eq!(rules.allows(TopicAccess { retain: true, ..topic("a/kept", true) }), Some(false));
     assert_eq!(rules.allows(topic("a/+", false)), Some(false), "it includes a denied topic");
     assert_eq!([rules.allows(topic("b/+", false)), rules.allows(topic("b/1", false))], [Some(true), None]);
 }
 
 #[test]
 fn rows_grant_no_more_than_they_say() {
-    let rules = listed("c", &COLUMNS, &[&["allow", "all", "$share/g/a"], &["deny", "all", "#"]]).unwrap();
+    let rules = database_rules("c", &COLUMNS, &[&["allow", "all", "$share/g/a"], &["deny", "all", "#"]]).unwrap();
     assert_eq!([rules.allows(topic("a", false)), rules.allows(topic("$SYS/#", false))], [Some(false); 2]);
 }
 
 #[test]
-fn client_id_stays_text_in_a_rule() {
+fn client_id_is_literal_in_rules() {
     let allows = |client_id, filter| {
         let lines: [&[&str]; 2] = [&["allow", "all", "${clientid}/#"], &["allow", "all", "d/pump-${clientid}"]];
-        listed(client_id, &COLUMNS, &lines).unwrap().allows(topic(filter, false))
+        database_rules(client_id, &COLUMNS, &lines).unwrap().allows(topic(filter, false))
     };
     assert_eq!([allows("7", "7/a"), allows("7", "d/pump-7"), allows("%u", "%u/a")], [Some(true); 3]);
     assert_eq!(allows("${username}", "d/pump-${username}"), Some(true));
@@ -171,17 +180,17 @@ fn unreadable_rule_fails_the_list() {
         (&["deny", "all", "a", "3"], "qos"),
         (&["deny", "all", "a", "", "maybe"], "retain"),
     ] {
-        let why = listed("c", &COLUMNS, &[&["allow", "all", "#"], line]).unwrap_err();
+        let why = database_rules("c", &COLUMNS, &[&["allow", "all", "#"], line]).unwrap_err();
         assert!(why.contains(&format!("`{column}`")), "{why}");
     }
 }
 
 #[test]
-fn redis_has_actions_or_objects() {
-    let hash = |value| listed("c", &["field", "value"], &[&["a/#", value]]);
+fn redis_values_are_actions_or_json() {
+    let hash = |value| database_rules("c", &["field", "value"], &[&["a/#", value]]);
     assert_eq!(hash("subscribe").unwrap().allows(topic("a/+", false)), Some(true));
     assert_eq!(hash("subscribe").unwrap().allows(topic("a/1", true)), None);
     let rules = hash(r#"{"action":"publish","qos":[1,2],"retain":false}"#).unwrap();
-    assert_eq!([0, 1].map(|qos| rules.allows(Topic { qos, ..topic("a", true) })), [None, Some(true)]);
+    assert_eq!([0, 1].map(|qos| rules.allows(TopicAccess { qos, ..topic("a", true) })), [None, Some(true)]);
     assert!(hash(r#"{"action":"all","permission":"deny"}"#).is_err());
 }

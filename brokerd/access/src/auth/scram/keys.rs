@@ -7,40 +7,40 @@ use ring::hmac;
 use super::super::hash::decode;
 
 /// The prefix of the text that `brokerctl` makes of a password. PostgreSQL uses the same format.
-const NAME: &str = "SCRAM-SHA-256$";
-pub(super) const LENGTH: usize = 32;
-const WRONG: &str = "is not `SCRAM-SHA-256$ROUNDS:SALT$KEY:KEY`";
+const PREFIX: &str = "SCRAM-SHA-256$";
+pub(super) const KEY_LEN: usize = 32;
+const BAD_FORMAT: &str = "is not `SCRAM-SHA-256$ROUNDS:SALT$KEY:KEY`";
 
 /// `StoredKey` and `ServerKey` of the RFC, with their salt.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Keys {
     pub(super) rounds: u32,
     pub(super) salt: Vec<u8>,
-    stored: [u8; LENGTH],
-    server: [u8; LENGTH],
+    stored: [u8; KEY_LEN],
+    server: [u8; KEY_LEN],
 }
 
-fn sign(key: &[u8], message: &[u8]) -> [u8; LENGTH] {
+fn sign(key: &[u8], message: &[u8]) -> [u8; KEY_LEN] {
     let tag = hmac::sign(&hmac::Key::new(hmac::HMAC_SHA256, key), message);
     tag.as_ref().first_chunk().copied().unwrap_or_default()
 }
 
 impl Keys {
     /// Keys that no password matches.
-    pub(super) const fn of_nobody(rounds: u32, salt: Vec<u8>) -> Self {
-        Self { rounds, salt, stored: [0; LENGTH], server: [0; LENGTH] }
+    pub(super) const fn decoy(rounds: u32, salt: Vec<u8>) -> Self {
+        Self { rounds, salt, stored: [0; KEY_LEN], server: [0; KEY_LEN] }
     }
 
     /// `None` if the text is another kind of hash. Errors never contain the text.
     pub(super) fn parse(text: &str) -> Option<Result<Self, String>> {
-        let (head, keys) = text.strip_prefix(NAME)?.split_once('$').unwrap_or_default();
+        let (head, keys) = text.strip_prefix(PREFIX)?.split_once('$').unwrap_or_default();
         let parts = head.split_once(':').zip(keys.split_once(':'));
         let read = |((rounds, salt), (stored, server)): ((&str, &str), (&str, &str))| {
             let ((salt, stored), (_, server)) = (decode(salt, stored).ok()?, decode(salt, server).ok()?);
             let (stored, server) = (stored.try_into().ok()?, server.try_into().ok()?);
             Some(Self { rounds: rounds.parse().ok()?, salt, stored, server })
         };
-        Some(parts.and_then(read).ok_or_else(|| WRONG.to_owned()))
+        Some(parts.and_then(read).ok_or_else(|| BAD_FORMAT.to_owned()))
     }
 
     pub(super) fn to_bytes(&self) -> Vec<u8> {
@@ -55,7 +55,7 @@ impl Keys {
     }
 
     /// The server signature, if the client's proof is correct. Compares in constant time.
-    pub(super) fn answer(&self, message: &[u8], proof: &[u8; LENGTH]) -> Option<[u8; LENGTH]> {
+    pub(super) fn verify_proof(&self, message: &[u8], proof: &[u8; KEY_LEN]) -> Option<[u8; KEY_LEN]> {
         let mut client = sign(&self.stored, message);
         client.iter_mut().zip(proof).for_each(|(byte, proof)| *byte ^= proof);
         let found = digest(&SHA256, &client);

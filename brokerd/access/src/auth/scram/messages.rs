@@ -3,13 +3,13 @@
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
 
-use super::keys::LENGTH;
+use super::keys::KEY_LEN;
 
 /// The longest nonce, in characters. Clients use 16 to 32.
 const MAX_NONCE: usize = 256;
 
 #[derive(Debug, PartialEq, Eq)]
-pub(super) struct First {
+pub(super) struct ClientFirst {
     /// The channel binding flag, and the identity to act as.
     pub(super) header: String,
     /// The rest, which both sides sign.
@@ -19,39 +19,40 @@ pub(super) struct First {
 }
 
 #[derive(Debug, PartialEq, Eq)]
-pub(super) struct Last<'a> {
+pub(super) struct ClientFinal<'a> {
     /// [`ClientFirst::header`] again.
     pub(super) header: Vec<u8>,
     pub(super) nonce: &'a str,
     /// Everything before the proof.
     pub(super) signed: &'a str,
-    pub(super) proof: [u8; LENGTH],
+    pub(super) proof: [u8; KEY_LEN],
 }
 
 /// `None` if the message is invalid, or asks for channel binding or another identity. Neither is supported.
-pub(super) fn first(data: &[u8]) -> Option<First> {
+pub(super) fn parse_first(data: &[u8]) -> Option<ClientFirst> {
     let text = std::str::from_utf8(data).ok().filter(|text| !text.contains('\0'))?;
     let mut parts = text.splitn(3, ',');
     let (binding, acts_as, bare) = (parts.next()?, parts.next()?, parts.next()?);
     let mut attributes = bare.split(',');
     // An `m=` in front would be a mandatory extension.
-    let name = name(attributes.next()?.strip_prefix("n=")?)?;
+    let name = unescape_name(attributes.next()?.strip_prefix("n=")?)?;
     let nonce = attributes.next()?.strip_prefix("r=").filter(|nonce| is_nonce(nonce))?;
-    let is_itself = acts_as.is_empty() || acts_as.strip_prefix("a=").and_then(self::name).as_ref() == Some(&name);
+    let is_itself =
+        acts_as.is_empty() || acts_as.strip_prefix("a=").and_then(self::unescape_name).as_ref() == Some(&name);
     // `y`: the client supports channel binding, and correctly assumes that this server does not.
     let is_plain = matches!(binding, "n" | "y");
     let header = format!("{binding},{acts_as},");
-    (is_plain && is_itself).then(|| First { header, bare: bare.to_owned(), name, nonce: nonce.to_owned() })
+    (is_plain && is_itself).then(|| ClientFirst { header, bare: bare.to_owned(), name, nonce: nonce.to_owned() })
 }
 
-pub(super) fn last(data: &[u8]) -> Option<Last<'_>> {
+pub(super) fn parse_final(data: &[u8]) -> Option<ClientFinal<'_>> {
     let text = std::str::from_utf8(data).ok()?;
     let (signed, proof) = text.rsplit_once(",p=")?;
     let mut attributes = signed.split(',');
     let header = BASE64_STANDARD.decode(attributes.next()?.strip_prefix("c=")?).ok()?;
     let nonce = attributes.next()?.strip_prefix("r=")?;
     let proof = BASE64_STANDARD.decode(proof).ok()?.try_into().ok()?;
-    Some(Last { header, nonce, signed, proof })
+    Some(ClientFinal { header, nonce, signed, proof })
 }
 
 fn is_nonce(text: &str) -> bool {
@@ -59,7 +60,7 @@ fn is_nonce(text: &str) -> bool {
 }
 
 /// Names contain `,` as `=2C` and `=` as `=3D`.
-fn name(text: &str) -> Option<String> {
+fn unescape_name(text: &str) -> Option<String> {
     let mut parts = text.split('=');
     let mut name = parts.next()?.to_owned();
     for part in parts {

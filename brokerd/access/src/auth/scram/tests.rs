@@ -7,13 +7,13 @@ use ring::{hmac, pbkdf2};
 use super::keys::Keys;
 use super::{BASE64_STANDARD, Engine, messages};
 
-const FIRST: &str = "n,,n=user,r=rOprNGfwEbeRWgbNEkqO";
-const QUESTION: &str = "r=rOprNGfwEbeRWgbNEkqO%hvYDpWUa2RaTCAfuxFIlj)hNlF$k0,s=W22ZaJ0SNY7soEsUEjb6gQ==,i=4096";
-const LAST: &str =
+const CLIENT_FIRST: &str = "n,,n=user,r=rOprNGfwEbeRWgbNEkqO";
+const SERVER_FIRST: &str = "r=rOprNGfwEbeRWgbNEkqO%hvYDpWUa2RaTCAfuxFIlj)hNlF$k0,s=W22ZaJ0SNY7soEsUEjb6gQ==,i=4096";
+const CLIENT_FINAL: &str =
     "c=biws,r=rOprNGfwEbeRWgbNEkqO%hvYDpWUa2RaTCAfuxFIlj)hNlF$k0,p=dHzbZapWIk4jUhN+Ute9ytag9zjfMHgsqmmiz7AndVQ=";
-const ANSWER: &str = "6rriTRBi23WpRR/wtup+mMhUZUn/dB5nLTJRsjl95G4=";
+const SERVER_SIGNATURE: &str = "6rriTRBi23WpRR/wtup+mMhUZUn/dB5nLTJRsjl95G4=";
 
-fn text(password: &str, salt: &[u8], rounds: u32) -> String {
+fn hash_text(password: &str, salt: &[u8], rounds: u32) -> String {
     let mut salted = [0; 32];
     pbkdf2::derive(pbkdf2::PBKDF2_HMAC_SHA256, rounds.try_into().unwrap(), salt, password.as_bytes(), &mut salted);
     let key = |name: &[u8]| hmac::sign(&hmac::Key::new(hmac::HMAC_SHA256, &salted), name);
@@ -24,26 +24,26 @@ fn text(password: &str, salt: &[u8], rounds: u32) -> String {
 }
 
 #[test]
-fn the_example_of_the_rfc_is_right_and_nothing_near_it() {
+fn rfc_example_verifies_only_its_password() {
     let salt = BASE64_STANDARD.decode("W22ZaJ0SNY7soEsUEjb6gQ==").unwrap();
-    let first = messages::first(FIRST.as_bytes()).unwrap();
+    let first = messages::parse_first(CLIENT_FIRST.as_bytes()).unwrap();
     assert_eq!((&*first.header, &*first.name, &*first.nonce), ("n,,", "user", "rOprNGfwEbeRWgbNEkqO"));
-    let last = messages::last(LAST.as_bytes()).unwrap();
+    let last = messages::parse_final(CLIENT_FINAL.as_bytes()).unwrap();
     assert_eq!(last.header, first.header.as_bytes());
-    let message = format!("{},{QUESTION},{}", first.bare, last.signed);
+    let message = format!("{},{SERVER_FIRST},{}", first.bare, last.signed);
     let answer = |password: &str| {
-        let keys = Keys::parse(&text(password, &salt, 4096)).unwrap().unwrap();
+        let keys = Keys::parse(&hash_text(password, &salt, 4096)).unwrap().unwrap();
         assert_eq!(Keys::from_bytes(&keys.to_bytes()).as_ref(), Some(&keys));
-        keys.answer(message.as_bytes(), &last.proof).map(|answer| BASE64_STANDARD.encode(answer))
+        keys.verify_proof(message.as_bytes(), &last.proof).map(|answer| BASE64_STANDARD.encode(answer))
     };
-    assert_eq!(answer("pencil").as_deref(), Some(ANSWER));
+    assert_eq!(answer("pencil").as_deref(), Some(SERVER_SIGNATURE));
     assert_eq!(answer("pencils"), None);
-    assert_eq!(Keys::of_nobody(4096, salt).answer(message.as_bytes(), &last.proof), None);
+    assert_eq!(Keys::decoy(4096, salt).verify_proof(message.as_bytes(), &last.proof), None);
 }
 
 #[test]
-fn what_a_client_may_say_first_is_what_the_rfc_has() {
-    let name = |text: &str| messages::first(text.as_bytes()).map(|first| first.name);
+fn client_first_message_follows_the_rfc() {
+    let name = |text: &str| messages::parse_first(text.as_bytes()).map(|first| first.name);
     assert_eq!(name("y,,n=a=2Cb=3Dc,r=x").as_deref(), Some("a,b=c"));
     assert_eq!(name("n,a=ann,n=ann,r=x,more=1").as_deref(), Some("ann"));
     for wrong in [
@@ -68,7 +68,7 @@ fn what_a_client_may_say_first_is_what_the_rfc_has() {
 #[test]
 fn broken_scram_hash_is_refused() {
     assert!(Keys::parse("$argon2id$v=19$m=8,t=1,p=1$a$b").is_none());
-    let whole = text("pencil", b"fifteen bytes..", 15_000);
+    let whole = hash_text("pencil", b"fifteen bytes..", 15_000);
     assert!(Keys::parse(&whole).unwrap().is_ok());
     for at in 14..whole.len() {
         let told = Keys::parse(&whole[..at]).unwrap();
@@ -78,9 +78,9 @@ fn broken_scram_hash_is_refused() {
 
 proptest! {
     #[test]
-    fn no_message_makes_a_reader_panic(text in "([nypra=,]|c=biws|=2C|=3D|\\PC){0,40}", bytes: Vec<u8>) {
+    fn parsers_never_panic(text in "([nypra=,]|c=biws|=2C|=3D|\\PC){0,40}", bytes: Vec<u8>) {
         for data in [text.as_bytes(), &bytes] {
-            let _ = (messages::first(data), messages::last(data), Keys::from_bytes(data));
+            let _ = (messages::parse_first(data), messages::parse_final(data), Keys::from_bytes(data));
         }
         let _ = Keys::parse(&format!("SCRAM-SHA-256${text}"));
     }

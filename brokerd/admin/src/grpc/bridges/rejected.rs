@@ -13,7 +13,7 @@ const PAGE_BYTES: usize = 256 << 10;
 const ROW_BYTES: usize = 100;
 const MAX_PAYLOAD: usize = 1 << 20;
 
-pub(super) fn obey(machine: &mut Machine, order: &RejectedOrder) -> Result<RejectedMessages, &'static str> {
+pub(super) fn execute(machine: &mut Machine, order: &RejectedOrder) -> Result<RejectedMessages, &'static str> {
     let what = What::try_from(order.what).map_err(|_| "this node does not know the order: upgrade it")?;
     let is_change = matches!(what, What::Retry | What::Drop);
     if is_change && order.ids.is_empty() && order.topic.is_empty() && !order.is_all {

@@ -9,7 +9,7 @@ use proptest::prelude::*;
 use super::*;
 use crate::retain::{BUCKETS, Limits};
 
-const LIFE: Duration = Duration::from_secs(100);
+const TOMBSTONE_TTL: Duration = Duration::from_secs(100);
 const SECOND: u64 = 1_000_000;
 const NOW: Time = Time(1_000);
 
@@ -18,20 +18,20 @@ fn set() -> Retained {
 }
 
 fn limited(max_messages: usize) -> Retained {
-    Retained::replicated(Limits { max_messages, max_bytes: 1 << 30 }, LIFE)
+    Retained::replicated(Limits { max_messages, max_bytes: 1 << 30 }, TOMBSTONE_TTL)
 }
 
 fn put(topic: &str, hlc: u64, node: u64) -> Change {
     let mut message = Message::new(topic, b"", format!("{hlc} of {node}").as_bytes());
     message.id.origin = node;
-    Change { topic: topic.into(), stamp: Stamp { hlc, node }, what: What::Message(Arc::new(message)) }
+    Change { topic: topic.into(), stamp: Stamp { hlc, node }, what: Content::Message(Arc::new(message)) }
 }
 
 fn delete(topic: &str, hlc: u64, node: u64) -> Change {
-    Change { what: What::Deleted, ..put(topic, hlc, node) }
+    Change { what: Content::Deleted, ..put(topic, hlc, node) }
 }
 
-fn seen(set: &Retained) -> (Vec<String>, Vec<Head>) {
+fn snapshot(set: &Retained) -> (Vec<String>, Vec<Head>) {
     let page = set.matching("#", None, usize::MAX, NOW);
     let messages = page.messages.iter().map(|message| format!("{message:?}")).collect();
     let mut deletions = set.deletions(&Buckets::all(), None, usize::MAX).heads;
@@ -55,7 +55,7 @@ fn change() -> impl Strategy<Value = Change> {
 
 proptest! {
     #[test]
-    fn merging_knows_no_order_and_no_repetition(
+    fn merge_is_commutative_and_idempotent(
         changes in prop::collection::vec(change(), 1..40),
         keys in prop::collection::vec(any::<u64>(), 40),
         repeated in prop::collection::vec(any::<prop::sample::Index>(), 0..20),
@@ -65,20 +65,20 @@ proptest! {
         let mut shuffled: Vec<Change> = shuffled.into_iter().map(|(change, _)| change.clone()).collect();
         shuffled.extend(repeated.iter().map(|index| changes[index.index(changes.len())].clone()));
         let (one, other) = (merged(&changes), merged(&shuffled));
-        prop_assert_eq!(seen(&one), seen(&other));
+        prop_assert_eq!(snapshot(&one), snapshot(&other));
         prop_assert_eq!(one.digests().0, other.digests().0);
         // The latest write of each topic is visible.
         for topic in ["a", "a/b", "b", "c/d/e", "é"] {
             let of_topic = changes.iter().filter(|change| &*change.topic == topic);
-            let last = of_topic.max_by_key(|change| (change.stamp, matches!(change.what, What::Deleted)));
+            let last = of_topic.max_by_key(|change| (change.stamp, matches!(change.what, Content::Deleted)));
             prop_assert_eq!(one.stamp(topic), last.map(|change| change.stamp));
-            let is_there = last.is_some_and(|change| matches!(change.what, What::Message(_)));
+            let is_there = last.is_some_and(|change| matches!(change.what, Content::Message(_)));
             prop_assert_eq!(one.get(topic, NOW).is_some(), is_there);
         }
     }
 
     #[test]
-    fn merging_sets_in_any_grouping_comes_to_the_same(
+    fn merge_is_associative(
         changes in prop::collection::vec(change(), 3..60),
         cuts in (any::<prop::sample::Index>(), any::<prop::sample::Index>()),
     ) {
@@ -89,16 +89,16 @@ proptest! {
         let content = |set: &Retained| -> Vec<Change> {
             let live = set.list(&Buckets::all(), None, usize::MAX, NOW).heads.into_iter().map(|head| {
                 let (message, stamp) = set.message(&head.topic, NOW).unwrap();
-                Change { topic: head.topic, stamp, what: What::Message(message) }
+                Change { topic: head.topic, stamp, what: Content::Message(message) }
             });
             let dead = set.deletions(&Buckets::all(), None, usize::MAX).heads.into_iter();
-            let dead = dead.map(|head| Change { topic: head.topic, stamp: head.stamp, what: What::Deleted });
+            let dead = dead.map(|head| Change { topic: head.topic, stamp: head.stamp, what: Content::Deleted });
             live.chain(dead).collect()
         };
         let [a, b, c] = parts.map(|part| content(&merged(part)));
         let left = merged(&[content(&merged(&[a.clone(), b.clone()].concat())), c.clone()].concat());
         let right = merged(&[a, content(&merged(&[b, c].concat()))].concat());
-        prop_assert_eq!(seen(&left), seen(&right));
+        prop_assert_eq!(snapshot(&left), snapshot(&right));
     }
 
     #[test]
@@ -156,12 +156,12 @@ fn deletion_blocks_older_messages_until_forgotten() {
     set.merge(&put("a", 5, 1), 5).unwrap();
     set.merge(&delete("a", 7, 2), 7).unwrap();
     assert!(set.merge(&put("a", 6, 3), 8).unwrap().is_none(), "older than the deletion");
-    let life = u64::try_from(LIFE.as_micros()).unwrap();
+    let life = u64::try_from(TOMBSTONE_TTL.as_micros()).unwrap();
     set.forget_deletions(7 + life - 1, |_| panic!("before its time"));
     assert_eq!(set.horizon(), 0);
     let mut told = Vec::new();
     set.forget_deletions(7 + life, |gone| told.extend(gone));
-    assert!(matches!(&told[..], [Change { what: What::Forgotten, stamp: Stamp { hlc: 7, .. }, .. }]), "{told:?}");
+    assert!(matches!(&told[..], [Change { what: Content::Forgotten, stamp: Stamp { hlc: 7, .. }, .. }]), "{told:?}");
     assert_eq!((set.remembered().0, set.horizon()), (0, 7));
     // A node that learned of the deletion later may send it again. It deletes nothing, and is too old to be remembered.
     assert!(set.merge(&delete("a", 7, 2), 8 + life).unwrap().is_none());
@@ -176,7 +176,7 @@ fn expired_message_blocks_older_ones() {
     message.expires_at = Some(Time(5));
     let change = |hlc| Change {
         stamp: Stamp { hlc, node: 1 },
-        what: What::Message(Arc::new(message.clone())),
+        what: Content::Message(Arc::new(message.clone())),
         ..put("a", 1, 1)
     };
     set.merge(&change(9), 9).unwrap();
@@ -206,11 +206,11 @@ fn deletions_are_bounded_and_counted() {
         set.merge(&delete(&format!("t/{hlc}"), hlc, 1), hlc).unwrap();
     }
     assert_eq!((set.remembered(), set.horizon()), ((3, 2), 5));
-    assert!(matches!(set.merge(&delete("t/9", 9, 1), 9), Ok(Some(What::Forgotten))), "nor written down");
+    assert!(matches!(set.merge(&delete("t/9", 9, 1), 9), Ok(Some(Content::Forgotten))), "nor written down");
 }
 
 #[test]
-fn stamps_of_one_topic_rise_whatever_the_clock_says() {
+fn topic_stamps_rise_despite_slow_clock() {
     let set = set();
     set.merge(&put("a", 500, 9), 500).unwrap();
     let mut message = Message::new("a", b"", b"mine");
@@ -246,11 +246,11 @@ fn stamps_from_fast_clock_are_lowered() {
 }
 
 #[test]
-fn what_came_back_expires_earlier_and_what_is_new_does_not() {
+fn aging_affects_only_earlier_messages() {
     let until = |topic: &str| {
         let mut message = Message::new(topic, b"", b"x");
         message.expires_at = Some(NOW.after_millis(1_000));
-        Change { what: What::Message(Arc::new(message)), ..put(topic, SECOND, 1) }
+        Change { what: Content::Message(Arc::new(message)), ..put(topic, SECOND, 1) }
     };
     let set = merged(&[until("old"), put("for ever", SECOND, 1)]);
     let serial = set.serial();

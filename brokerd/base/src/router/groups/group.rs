@@ -10,32 +10,32 @@ use foldhash::fast::FixedState;
 use platform::hash::{HashMap, RandomState};
 
 use super::super::{PeerSet, PeerSlot, Subscriber};
-use super::{Presence, Strategy, Target, Terms, Weight};
+use super::{Presence, Selection, Strategy, Target, Weight};
 
 /// The worker of a session, and its slot there.
-type Key = (u16, u32);
+type SessionKey = (u16, u32);
 
 /// Up to this many members are searched one by one. A table would take more memory than the group, and there may be a
 /// million groups.
-const FEW: usize = 8;
+const MAX_UNINDEXED: usize = 8;
 
 /// The members are ordered by their [`Presence`].
 #[derive(Debug)]
 pub(super) struct Group {
-    pub(super) text: Arc<str>,
+    pub(super) shared_filter: Arc<str>,
     /// The version of the route that announced the group to peers.
     pub(super) version: u64,
     members: Vec<Subscriber>,
     /// Where the ready members end in the list, and where the connected ones end.
     ends: [usize; 2],
     /// The positions in `members`, if there are more than `MAX_UNINDEXED`.
-    places: Option<Box<HashMap<Key, usize>>>,
+    positions: Option<Box<HashMap<SessionKey, usize>>>,
     remote: Vec<(PeerSlot, Weight)>,
     announced: Weight,
     /// One counter chooses among nodes, the other among local members. With a common counter, some members would never
     /// be chosen.
-    node_turn: AtomicU64,
-    member_turn: AtomicU64,
+    node_counter: AtomicU64,
+    member_counter: AtomicU64,
     /// See [`super::Groups::begin_redistribution`].
     pub(super) next_redistribution: AtomicU64,
 }
@@ -43,15 +43,15 @@ pub(super) struct Group {
 impl Group {
     pub(super) fn new(text: Arc<str>) -> Self {
         Self {
-            text,
+            shared_filter: text,
             version: 0,
             members: Vec::new(),
             ends: [0; 2],
-            places: None,
+            positions: None,
             remote: Vec::new(),
             announced: Weight::default(),
-            node_turn: AtomicU64::new(0),
-            member_turn: AtomicU64::new(0),
+            node_counter: AtomicU64::new(0),
+            member_counter: AtomicU64::new(0),
             next_redistribution: AtomicU64::new(0),
         }
     }
@@ -69,7 +69,7 @@ impl Group {
     /// Adds a connected member, or replaces it. Returns whether it is new.
     pub(super) fn put(&mut self, member: Subscriber) -> bool {
         let key = key(&member);
-        if let Some(place) = self.place(key) {
+        if let Some(place) = self.position(key) {
             self.members[place] = member;
             if self.presence(place) == Presence::Away as usize {
                 self.set_presence(key, Presence::Ready);
@@ -80,11 +80,11 @@ impl Group {
             self.members.reserve_exact(1); // most groups never have another member here
         }
         self.members.push(member);
-        match &mut self.places {
+        match &mut self.positions {
             Some(places) => drop(places.insert(key, self.members.len() - 1)),
-            None if self.members.len() > FEW => {
+            None if self.members.len() > MAX_UNINDEXED => {
                 let places = self.members.iter().enumerate().map(|(place, member)| (self::key(member), place));
-                self.places = Some(Box::new(places.collect()));
+                self.positions = Some(Box::new(places.collect()));
             }
             None => {}
         }
@@ -92,20 +92,20 @@ impl Group {
         true
     }
 
-    pub(super) fn take(&mut self, key: Key) -> bool {
+    pub(super) fn remove(&mut self, key: SessionKey) -> bool {
         self.set_presence(key, Presence::Away);
-        let Some(place) = self.place(key) else { return false };
+        let Some(place) = self.position(key) else { return false };
         self.swap(place, self.members.len() - 1);
         self.members.pop();
-        if let Some(places) = &mut self.places {
+        if let Some(places) = &mut self.positions {
             places.remove(&key);
         }
-        self.places.take_if(|places| places.len() <= FEW / 2);
+        self.positions.take_if(|places| places.len() <= MAX_UNINDEXED / 2);
         true
     }
 
-    fn place(&self, key: Key) -> Option<usize> {
-        match &self.places {
+    fn position(&self, key: SessionKey) -> Option<usize> {
+        match &self.positions {
             Some(places) => places.get(&key).copied(),
             None => self.members.iter().position(|member| self::key(member) == key),
         }
@@ -116,8 +116,8 @@ impl Group {
     }
 
     /// Moves a member across the section boundaries between its old presence and the new one.
-    pub(super) fn set_presence(&mut self, key: Key, presence: Presence) {
-        let Some(mut place) = self.place(key) else { return };
+    pub(super) fn set_presence(&mut self, key: SessionKey, presence: Presence) {
+        let Some(mut place) = self.position(key) else { return };
         loop {
             let now = self.presence(place);
             let next = match now.cmp(&(presence as usize)) {
@@ -138,7 +138,7 @@ impl Group {
 
     fn swap(&mut self, one: usize, other: usize) {
         self.members.swap(one, other);
-        if let Some(places) = &mut self.places {
+        if let Some(places) = &mut self.positions {
             for place in [one, other] {
                 places.insert(key(&self.members[place]), place);
             }
@@ -163,9 +163,9 @@ impl Group {
         self.remote.iter().fold(PeerSet::default(), |peers, (peer, _)| peers.with(*peer))
     }
 
-    pub(super) fn has(&self, presence: Presence, peers: PeerSet, here: bool) -> bool {
+    pub(super) fn has_member(&self, presence: Presence, peers: PeerSet, here: bool) -> bool {
         let mut there = self.remote.iter().filter(|(peer, _)| peers.contains(*peer));
-        (here && self.weight().of(presence) > 0) || there.any(|(_, weight)| weight.of(presence) > 0)
+        (here && self.weight().at_least(presence) > 0) || there.any(|(_, weight)| weight.at_least(presence) > 0)
     }
 
     /// Announces the weight to peers only if that matters. Either the first member of a presence came or the last one
@@ -173,7 +173,7 @@ impl Group {
     pub(super) fn announce(&mut self, announce: &impl Fn(Weight) -> u64) -> Option<u64> {
         let (now, told) = (self.weight(), self.announced);
         let is_off = |now: u32, told: u32| (now == 0) != (told == 0) || now.abs_diff(told) > told / 8;
-        if !Presence::ALL.iter().any(|presence| is_off(now.of(*presence), told.of(*presence))) {
+        if !Presence::ALL.iter().any(|presence| is_off(now.at_least(*presence), told.at_least(*presence))) {
             return None;
         }
         self.announced = now;
@@ -181,26 +181,32 @@ impl Group {
     }
 
     /// Chooses among the members with the best presence that exists.
-    pub(super) fn choose(&self, strategy: Strategy, random: &RandomState, terms: &Terms<'_>) -> Option<Target> {
-        let best = *Presence::ALL.iter().find(|presence| self.has(**presence, terms.peers, terms.here))?;
+    pub(super) fn choose(&self, strategy: Strategy, random: &RandomState, terms: &Selection<'_>) -> Option<Target> {
+        let best = *Presence::ALL.iter().find(|presence| self.has_member(**presence, terms.peers, terms.here))?;
         self.pick(best, strategy, random, terms)
     }
 
     /// Chooses the node by its number of members with at least this presence, then the member.
-    fn pick(&self, presence: Presence, strategy: Strategy, random: &RandomState, terms: &Terms<'_>) -> Option<Target> {
+    fn pick(
+        &self,
+        presence: Presence,
+        strategy: Strategy,
+        random: &RandomState,
+        terms: &Selection<'_>,
+    ) -> Option<Target> {
         let peers = || self.remote.iter().filter(|(peer, _)| terms.peers.contains(*peer));
-        let count = |weight: Weight| u64::from(weight.of(presence));
+        let count = |weight: Weight| u64::from(weight.at_least(presence));
         let here = if terms.here { count(self.weight()) } else { 0 };
         let there: u64 = peers().map(|(_, weight)| count(*weight)).sum();
         let member = || {
-            let number = number(strategy, random, terms, &self.member_turn).checked_rem(here)?;
+            let number = selection_number(strategy, random, terms, &self.member_counter).checked_rem(here)?;
             self.members.get(usize::try_from(number).ok()?).copied().map(Target::Here)
         };
         let prefers_here = strategy == Strategy::Local && here > 0;
         if there == 0 || prefers_here {
             return member();
         }
-        let mut number = number(strategy, random, terms, &self.node_turn) % (here + there);
+        let mut number = selection_number(strategy, random, terms, &self.node_counter) % (here + there);
         if number < here {
             return member();
         }
@@ -215,7 +221,7 @@ impl Group {
     }
 }
 
-fn number(strategy: Strategy, random: &RandomState, terms: &Terms<'_>, turn: &AtomicU64) -> u64 {
+fn selection_number(strategy: Strategy, random: &RandomState, terms: &Selection<'_>, turn: &AtomicU64) -> u64 {
     match strategy {
         Strategy::RoundRobin | Strategy::Local => turn.fetch_add(1, Relaxed),
         Strategy::Random => random.hash_one(turn.fetch_add(1, Relaxed)),
@@ -225,6 +231,6 @@ fn number(strategy: Strategy, random: &RandomState, terms: &Terms<'_>, turn: &At
     }
 }
 
-fn key(member: &Subscriber) -> Key {
+fn key(member: &Subscriber) -> SessionKey {
     (member.worker, member.session)
 }

@@ -63,7 +63,7 @@ pub struct Weight {
 
 impl Weight {
     /// The number of members with at least this presence.
-    const fn of(self, presence: Presence) -> u32 {
+    const fn at_least(self, presence: Presence) -> u32 {
         match presence {
             Presence::Ready => self.ready,
             Presence::Behind => self.online,
@@ -80,14 +80,14 @@ pub enum Target {
 }
 
 #[derive(Clone, Debug)]
-pub struct Chosen {
+pub struct GroupTarget {
     /// `$share/name/filter`.
     pub group: Arc<str>,
     pub target: Target,
 }
 
 #[derive(Clone, Copy, Debug)]
-pub struct Terms<'a> {
+pub struct Selection<'a> {
     pub topic: &'a str,
     /// The key of the publisher: see [`publisher_key`].
     pub key: u64,
@@ -151,7 +151,7 @@ impl Groups {
     /// Adds a connected member, or replaces its subscription. If peers must know the new weight, `announce` is called
     /// under the shard's lock, and returns the version of that change. Returns the version that announced the group.
     pub fn subscribe(&self, text: &Arc<str>, member: Subscriber, announce: impl Fn(Weight) -> u64) -> u64 {
-        let joined = self.change(text, true, |group| {
+        let joined = self.update_group(text, true, |group| {
             let before = group.weight().total;
             if group.put(member) {
                 self.members.fetch_add(1, Ordering::Relaxed);
@@ -167,8 +167,8 @@ impl Groups {
     }
 
     pub fn unsubscribe(&self, text: &Arc<str>, worker: u16, session: u32, announce: impl Fn(Weight) -> u64) -> bool {
-        let left = self.change(text, false, |group| {
-            let was_member = group.take((worker, session));
+        let left = self.update_group(text, false, |group| {
+            let was_member = group.remove((worker, session));
             if was_member {
                 self.members.fetch_sub(1, Ordering::Relaxed);
                 self.local.fetch_sub(usize::from(group.weight().total == 0), Ordering::Relaxed);
@@ -188,31 +188,31 @@ impl Groups {
         presence: Presence,
         announce: impl Fn(Weight) -> u64,
     ) {
-        self.change(text, false, |group| {
+        self.update_group(text, false, |group| {
             group.set_presence((worker, session), presence);
             group.announce(&announce);
         });
     }
 
     pub fn set_remote(&self, text: &str, peer: PeerSlot, weight: Weight) {
-        self.change(&Arc::from(text), true, |group| group.set_remote(peer, weight));
+        self.update_group(&Arc::from(text), true, |group| group.set_remote(peer, weight));
     }
 
     pub fn remove_remote(&self, text: &str, peer: PeerSlot) {
-        self.change(&Arc::from(text), false, |group| group.remove_remote(peer));
+        self.update_group(&Arc::from(text), false, |group| group.remove_remote(peer));
     }
 
     pub fn clear_remote(&self, peer: PeerSlot) {
-        for group in self.texts(|group| group.remote_weight(peer).is_some()) {
+        for group in self.shared_filters(|group| group.remote_weight(peer).is_some()) {
             self.remove_remote(&group, peer);
         }
     }
 
     /// Adds the target for each group whose filter matches to `found`.
-    pub fn choose(&self, terms: &Terms<'_>, found: &mut Vec<Chosen>) {
+    pub fn choose(&self, terms: &Selection<'_>, found: &mut Vec<GroupTarget>) {
         self.each_match(terms.topic, |group| {
             if let Some(target) = group.choose(self.strategy, &self.random, terms) {
-                found.push(Chosen { group: group.text.clone(), target });
+                found.push(GroupTarget { group: group.shared_filter.clone(), target });
             }
         });
     }
@@ -220,7 +220,7 @@ impl Groups {
     /// Whether a group matches that is not in `known`.
     pub fn matches_other(&self, topic: &str, known: &[Arc<str>]) -> bool {
         let mut is_found = false;
-        self.each_match(topic, |group| is_found |= !known.contains(&group.text));
+        self.each_match(topic, |group| is_found |= !known.contains(&group.shared_filter));
         is_found
     }
 
@@ -235,8 +235,8 @@ impl Groups {
         peers
     }
 
-    pub fn choose_in(&self, text: &str, terms: &Terms<'_>) -> Option<Target> {
-        self.with(text, |group| group.choose(self.strategy, &self.random, terms))?
+    pub fn choose_in(&self, text: &str, terms: &Selection<'_>) -> Option<Target> {
+        self.with_group(text, |group| group.choose(self.strategy, &self.random, terms))?
     }
 
     /// The groups that this node must serve for a flooded message. They match the topic, have a local member, and are
@@ -251,13 +251,13 @@ impl Groups {
     ) -> Vec<Arc<str>> {
         let mut mine = Vec::new();
         self.each_match(topic, |group| {
-            let rank = |name: &str| FixedState::default().hash_one((&*group.text, name));
+            let rank = |name: &str| FixedState::default().hash_one((&*group.shared_filter, name));
             let falls_here = || {
                 let holds = |slot: &PeerSlot| group.remote_weight(*slot).is_some();
                 rivals.iter().filter(|(slot, _)| holds(slot)).all(|(_, name)| rank(name) < rank(own))
             };
-            if group.weight().total > 0 && !is_served(&group.text) && falls_here() {
-                mine.push(group.text.clone());
+            if group.weight().total > 0 && !is_served(&group.shared_filter) && falls_here() {
+                mine.push(group.shared_filter.clone());
             }
         });
         mine
@@ -265,7 +265,7 @@ impl Groups {
 
     /// Whether one of these peers, or this node if `here` is set, has a member with at least this presence.
     pub fn has(&self, text: &str, presence: Presence, peers: PeerSet, here: bool) -> bool {
-        self.with(text, |group| group.has(presence, peers, here)).unwrap_or(false)
+        self.with_group(text, |group| group.has_member(presence, peers, here)).unwrap_or(false)
     }
 
     /// Whether the caller may pass on messages of offline members now. One worker of a node may do so in `interval`
@@ -274,12 +274,12 @@ impl Groups {
         let advance = |next| (next <= now.0).then(|| now.after_millis(interval).0);
         let begin =
             |group: &Group| group.next_redistribution.fetch_update(Ordering::Relaxed, Ordering::Relaxed, advance);
-        self.with(text, begin).is_some_and(|begun| begun.is_ok())
+        self.with_group(text, begin).is_some_and(|begun| begun.is_ok())
     }
 
     /// The number of members here, and the peers with members.
     pub fn holders(&self, text: &str) -> (usize, PeerSet) {
-        self.with(text, |group| (group.weight().total as usize, group.peers())).unwrap_or_default()
+        self.with_group(text, |group| (group.weight().total as usize, group.peers())).unwrap_or_default()
     }
 
     pub fn members(&self) -> usize {
@@ -294,19 +294,19 @@ impl Groups {
 
     /// All groups, or only those with a member here.
     pub(super) fn all(&self, only_local: bool) -> Vec<Arc<str>> {
-        self.texts(|group| !only_local || group.weight().total > 0)
+        self.shared_filters(|group| !only_local || group.weight().total > 0)
     }
 
     pub(super) fn of_peer(&self, peer: PeerSlot) -> Vec<Arc<str>> {
-        self.texts(|group| group.peers().contains(peer))
+        self.shared_filters(|group| group.peers().contains(peer))
     }
 
-    fn texts(&self, wanted: impl Fn(&Group) -> bool) -> Vec<Arc<str>> {
+    fn shared_filters(&self, wanted: impl Fn(&Group) -> bool) -> Vec<Arc<str>> {
         let mut found = Vec::new();
         for shard in &self.shards {
             let Some(rows) = shard.read() else { continue };
             let groups = (0..rows.len()).filter_map(|at| rows.at(at)).flat_map(|(_, groups)| groups);
-            found.extend(groups.filter(|group| wanted(group)).map(|group| group.text.clone()));
+            found.extend(groups.filter(|group| wanted(group)).map(|group| group.shared_filter.clone()));
         }
         found
     }
@@ -319,14 +319,14 @@ impl Groups {
         }
     }
 
-    fn with<T>(&self, text: &str, look: impl FnOnce(&Group) -> T) -> Option<T> {
+    fn with_group<T>(&self, text: &str, look: impl FnOnce(&Group) -> T) -> Option<T> {
         let (_, filter) = parse_share(text)?;
         let rows = self.shard(filter).read()?;
-        rows.get(filter)?.iter().find(|group| *group.text == *text).map(look)
+        rows.get(filter)?.iter().find(|group| *group.shared_filter == *text).map(look)
     }
 
     /// Changes a group, which is created first if `make` is set, and deleted if it is empty afterwards.
-    fn change<T>(&self, text: &Arc<str>, make: bool, change: impl FnOnce(&mut Group) -> T) -> Option<T> {
+    fn update_group<T>(&self, text: &Arc<str>, make: bool, change: impl FnOnce(&mut Group) -> T) -> Option<T> {
         let (_, filter) = parse_share(text)?;
         let shard = self.shard(filter);
         let mut rows = shard.groups.write();
@@ -334,7 +334,7 @@ impl Groups {
             rows.insert(&Arc::from(filter), Vec::new());
         }
         let groups = rows.get_mut(filter)?;
-        let known = groups.iter().position(|group| group.text == *text);
+        let known = groups.iter().position(|group| group.shared_filter == *text);
         let at = match known {
             Some(at) => at,
             None if make => {

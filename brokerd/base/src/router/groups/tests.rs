@@ -9,13 +9,13 @@ fn member(worker: u16, session: u32) -> Subscriber {
     Subscriber { session, serial: session, subscription_id: 0, worker, qos: mqtt::Qos::AtLeastOnce, flags: 0 }
 }
 
-fn terms(topic: &str) -> Terms<'_> {
-    Terms { topic, key: 7, peers: PeerSet::default(), here: true }
+fn selection(topic: &str) -> Selection<'_> {
+    Selection { topic, key: 7, peers: PeerSet::default(), here: true }
 }
 
-fn among<'a>(topic: &'a str, peers: &[u8]) -> Terms<'a> {
+fn with_peers<'a>(topic: &'a str, peers: &[u8]) -> Selection<'a> {
     let peers = peers.iter().fold(PeerSet::default(), |set, peer| set.with(PeerSlot(*peer)));
-    Terms { peers, ..terms(topic) }
+    Selection { peers, ..selection(topic) }
 }
 
 fn groups(strategy: Strategy, members: u32) -> (Groups, Arc<str>) {
@@ -30,7 +30,7 @@ fn weight(online: u32, total: u32) -> Weight {
     Weight { ready: online, online, total }
 }
 
-fn tally(groups: &Groups, terms: &Terms<'_>, times: usize) -> BTreeMap<String, usize> {
+fn tally(groups: &Groups, terms: &Selection<'_>, times: usize) -> BTreeMap<String, usize> {
     let mut tally = BTreeMap::new();
     for _ in 0..times {
         let mut found = Vec::new();
@@ -52,7 +52,7 @@ fn each_matching_group_gets_one_copy() {
         groups.subscribe(&Arc::from(text), member(0, session), |_| 1);
     }
     let mut found = Vec::new();
-    groups.choose(&terms("a/b"), &mut found);
+    groups.choose(&selection("a/b"), &mut found);
     let mut texts: Vec<_> = found.iter().map(|chosen| &*chosen.group).collect();
     texts.sort_unstable();
     assert_eq!(texts, ["$share/g/#", "$share/g/a/+", "$share/g/a/b", "$share/h/a/b"]);
@@ -60,57 +60,57 @@ fn each_matching_group_gets_one_copy() {
 }
 
 #[test]
-fn round_robin_is_even_to_the_message() {
+fn round_robin_is_exactly_even() {
     let (groups, _) = groups(Strategy::RoundRobin, 4);
-    let tally = tally(&groups, &terms("t"), 10_000);
+    let tally = tally(&groups, &selection("t"), 10_000);
     assert_eq!(tally.into_values().collect::<Vec<_>>(), [2_500; 4]);
 }
 
 #[test]
 fn random_is_even_within_a_tenth() {
     let (groups, _) = groups(Strategy::Random, 4);
-    let tally = tally(&groups, &terms("t"), 10_000);
+    let tally = tally(&groups, &selection("t"), 10_000);
     assert!(tally.len() == 4 && tally.values().all(|count| (2_250..2_750).contains(count)), "{tally:?}");
 }
 
 #[test]
 fn hashes_keep_a_publisher_or_a_topic_with_its_member() {
     let (by_client, _) = groups(Strategy::HashClientId, 4);
-    assert_eq!(tally(&by_client, &terms("t"), 50).len(), 1);
-    let of = |key| tally(&by_client, &Terms { key, ..terms("t") }, 1).into_keys().next();
+    assert_eq!(tally(&by_client, &selection("t"), 50).len(), 1);
+    let of = |key| tally(&by_client, &Selection { key, ..selection("t") }, 1).into_keys().next();
     let all: std::collections::BTreeSet<_> = (0..100).map(|client| of(publisher_key(&format!("p{client}")))).collect();
     assert_eq!(all.len(), 4, "a hundred publishers reach every member");
     let by_topic = Groups::new(Strategy::HashTopic);
     for session in 0..4 {
         by_topic.subscribe(&Arc::from("$share/g/#"), member(0, session), |_| 1);
     }
-    assert_eq!(tally(&by_topic, &terms("one"), 50).len(), 1);
+    assert_eq!(tally(&by_topic, &selection("one"), 50).len(), 1);
     let topics: Vec<String> = (0..100).map(|topic| topic.to_string()).collect();
     let reached: std::collections::BTreeSet<_> =
-        topics.iter().flat_map(|topic| tally(&by_topic, &terms(topic), 1).into_keys()).collect();
+        topics.iter().flat_map(|topic| tally(&by_topic, &selection(topic), 1).into_keys()).collect();
     assert_eq!(reached.len(), 4, "a hundred topics reach every member");
 }
 
 #[test]
-fn sticky_stays_with_a_member_until_that_one_goes() {
+fn sticky_keeps_member_until_it_leaves() {
     let (groups, text) = groups(Strategy::Sticky, 4);
-    assert_eq!(tally(&groups, &terms("t"), 20), BTreeMap::from([("member 0".to_owned(), 20)]));
+    assert_eq!(tally(&groups, &selection("t"), 20), BTreeMap::from([("member 0".to_owned(), 20)]));
     groups.unsubscribe(&text, 1, 1, |_| 1);
-    assert_eq!(tally(&groups, &terms("t"), 20), BTreeMap::from([("member 0".to_owned(), 20)]));
+    assert_eq!(tally(&groups, &selection("t"), 20), BTreeMap::from([("member 0".to_owned(), 20)]));
     groups.set_presence(&text, 0, 0, Presence::Away, |_| 1);
-    let after = tally(&groups, &terms("t"), 20);
+    let after = tally(&groups, &selection("t"), 20);
     assert!(after.len() == 1 && !after.contains_key("member 0"), "{after:?}");
 }
 
 #[test]
-fn local_goes_elsewhere_only_where_nobody_here_has_a_connection() {
+fn local_strategy_uses_peers_only_as_fallback() {
     let (groups, text) = groups(Strategy::Local, 2);
     groups.set_remote(&text, PeerSlot(3), weight(9, 9));
-    assert!(!tally(&groups, &among("t", &[3]), 20).contains_key("peer 3"));
+    assert!(!tally(&groups, &with_peers("t", &[3]), 20).contains_key("peer 3"));
     for session in 0..2 {
         groups.set_presence(&text, session as u16, session, Presence::Away, |_| 1);
     }
-    assert_eq!(tally(&groups, &among("t", &[3]), 20), BTreeMap::from([("peer 3".to_owned(), 20)]));
+    assert_eq!(tally(&groups, &with_peers("t", &[3]), 20), BTreeMap::from([("peer 3".to_owned(), 20)]));
 }
 
 #[test]
@@ -118,11 +118,11 @@ fn online_members_are_preferred() {
     let (groups, text) = groups(Strategy::RoundRobin, 3);
     groups.set_presence(&text, 0, 0, Presence::Away, |_| 1);
     groups.set_presence(&text, 0, 2, Presence::Away, |_| 1);
-    assert_eq!(tally(&groups, &terms("t"), 20), BTreeMap::from([("member 1".to_owned(), 20)]));
+    assert_eq!(tally(&groups, &selection("t"), 20), BTreeMap::from([("member 1".to_owned(), 20)]));
     groups.set_presence(&text, 1, 1, Presence::Away, |_| 1);
-    assert_eq!(tally(&groups, &terms("t"), 30).into_values().collect::<Vec<_>>(), [10; 3]);
+    assert_eq!(tally(&groups, &selection("t"), 30).into_values().collect::<Vec<_>>(), [10; 3]);
     groups.set_remote(&text, PeerSlot(0), weight(1, 1));
-    assert_eq!(tally(&groups, &among("t", &[0]), 20), BTreeMap::from([("peer 0".to_owned(), 20)]));
+    assert_eq!(tally(&groups, &with_peers("t", &[0]), 20), BTreeMap::from([("peer 0".to_owned(), 20)]));
 }
 
 #[test]
@@ -131,7 +131,7 @@ fn slow_member_is_skipped() {
     for strategy in [RoundRobin, Random, Sticky, Local, HashClientId, HashTopic] {
         let (groups, text) = groups(strategy, 3);
         let all = |groups: &Groups| {
-            let keys = (0..300).map(|key| Terms { key, ..among("t", &[4]) });
+            let keys = (0..300).map(|key| Selection { key, ..with_peers("t", &[4]) });
             keys.flat_map(|terms| tally(groups, &terms, 1).into_keys()).collect::<std::collections::BTreeSet<_>>()
         };
         groups.set_presence(&text, 0, 0, Presence::Behind, |_| 1);
@@ -156,10 +156,10 @@ fn nodes_share_by_member_count() {
     let (groups, text) = groups(Strategy::RoundRobin, 2);
     groups.set_remote(&text, PeerSlot(1), weight(5, 6));
     groups.set_remote(&text, PeerSlot(2), weight(1, 1));
-    let even = tally(&groups, &among("t", &[1, 2]), 800);
+    let even = tally(&groups, &with_peers("t", &[1, 2]), 800);
     let expected = [("member 0", 100), ("member 1", 100), ("peer 1", 500), ("peer 2", 100)];
     assert_eq!(even, expected.map(|(name, count)| (name.to_owned(), count)).into());
-    assert!(!tally(&groups, &among("t", &[2]), 100).contains_key("peer 1"), "it is down");
+    assert!(!tally(&groups, &with_peers("t", &[2]), 100).contains_key("peer 1"), "it is down");
     groups.clear_remote(PeerSlot(1));
     groups.clear_remote(PeerSlot(2));
     assert_eq!(groups.holders(&text), (2, PeerSet::default()));
@@ -188,7 +188,7 @@ fn flooded_group_is_served_by_one_node() {
 }
 
 #[test]
-fn members_come_and_go_in_any_order_and_leave_nothing() {
+fn removing_all_members_deletes_the_group() {
     let (groups, text) = groups(Strategy::RoundRobin, 100);
     let told = Cell::new(Weight::default());
     let tell = |weight| {
@@ -208,7 +208,7 @@ fn members_come_and_go_in_any_order_and_leave_nothing() {
 }
 
 #[test]
-fn a_storm_of_reconnects_to_a_large_group_is_few_rows() {
+fn reconnect_storm_causes_few_announcements() {
     let (groups, text) = groups(Strategy::RoundRobin, 1_000);
     let rows = Cell::new(0);
     for presence in [Presence::Away, Presence::Ready] {

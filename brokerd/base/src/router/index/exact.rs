@@ -6,15 +6,15 @@ use hashbrown::HashTable;
 use mqtt::chunks::Chunks;
 
 use super::fingerprints::Fingerprints;
-use super::key::Key;
+use super::key::HashKey;
 
 /// The filters and their values are stored densely in chunks, with a hash table of their positions. A map that contains
 /// the entries would take twice the memory, because an empty bucket here has only four bytes.
 #[derive(Debug)]
-pub(super) struct Exact<V> {
+pub(super) struct ExactFilters<V> {
     entries: Chunks<Entry<V>>,
     positions: HashTable<u32>,
-    key: Key,
+    key: HashKey,
     pub(super) remote: Fingerprints,
 }
 
@@ -25,8 +25,8 @@ struct Entry<V> {
     value: V,
 }
 
-impl<V> Exact<V> {
-    pub(super) fn new(key: Key) -> Self {
+impl<V> ExactFilters<V> {
+    pub(super) fn new(key: HashKey) -> Self {
         Self { entries: Chunks::default(), positions: HashTable::new(), key, remote: Fingerprints::default() }
     }
 
@@ -37,15 +37,15 @@ impl<V> Exact<V> {
     /// `hash` is the filter's hash under the key of this table.
     #[inline]
     pub(super) fn get(&self, filter: &str, hash: u64) -> Option<&V> {
-        self.find(filter, half(hash)).map(|position| &self.entries[position].value)
+        self.find(filter, high_bits(hash)).map(|position| &self.entries[position].value)
     }
 
     pub(super) fn get_mut(&mut self, filter: &str) -> Option<&mut V> {
-        self.find(filter, half(self.key.hash(filter))).map(|position| &mut self.entries[position].value)
+        self.find(filter, high_bits(self.key.hash(filter))).map(|position| &mut self.entries[position].value)
     }
 
     pub(super) fn get_or_insert_with(&mut self, filter: &Arc<str>, make: impl FnOnce() -> V) -> &mut V {
-        let hash = half(self.key.hash(filter));
+        let hash = high_bits(self.key.hash(filter));
         let position = self.find(filter, hash).unwrap_or_else(|| {
             let position = self.entries.push(Entry { filter: Arc::clone(filter), hash, value: make() });
             let Self { entries, positions, .. } = self;
@@ -56,7 +56,7 @@ impl<V> Exact<V> {
     }
 
     pub(super) fn remove(&mut self, filter: &str) -> Option<V> {
-        let hash = half(self.key.hash(filter));
+        let hash = high_bits(self.key.hash(filter));
         let position = self.find(filter, hash)?;
         if let Ok(found) = self.positions.find_entry(spread(hash), |at| *at as usize == position) {
             found.remove();
@@ -92,7 +92,7 @@ impl<V> Exact<V> {
 }
 
 /// The low bits select the shard, and are the same for all filters of a table.
-const fn half(hash: u64) -> u32 {
+const fn high_bits(hash: u64) -> u32 {
     (hash >> 32) as u32
 }
 

@@ -1,38 +1,38 @@
 //! The filters of full queues that refuse messages. They are rows like those of subscriptions, so every node knows them.
 
-use super::{Index, Matches, SHARDS, add};
+use super::{Index, Matches, SHARDS, add_matches};
 
 /// These filters have their own shard, so that one load tells whether there are any.
-pub(super) const SHARD: usize = SHARDS + 1;
-const FIRST_LEVEL: &str = "$full-queue/";
+pub(super) const FULL_QUEUE_SHARD: usize = SHARDS + 1;
+const PREFIX: &str = "$full-queue/";
 
 /// The row for a subscription to `filter`. It always has a wildcard, because peers keep only such rows as text.
 #[must_use]
 pub fn full_queue_filter(filter: &str) -> String {
     // A wildcard at the beginning matches no topic that begins with `$` [MQTT-4.7.2-1].
     let level = if filter.starts_with(['+', '#']) { "-" } else { "+" };
-    format!("{FIRST_LEVEL}{level}/{filter}")
+    format!("{PREFIX}{level}/{filter}")
 }
 
 /// Whether this filter was made by [`full_queue_filter`].
 #[must_use]
 #[inline]
-pub fn is_of_full_queues(filter: &str) -> bool {
-    filter.starts_with(FIRST_LEVEL)
+pub fn is_full_queue_filter(filter: &str) -> bool {
+    filter.starts_with(PREFIX)
 }
 
 impl Index {
     #[must_use]
     #[inline]
     pub fn has_full_queues(&self) -> bool {
-        self.wild[SHARD].entries() > 0
+        self.wildcard[FULL_QUEUE_SHARD].entries() > 0
     }
 
     /// Finds the sessions and peers whose full queues would get a message.
     pub fn full_queues(&self, topic: &str, found: &mut Matches) {
         let level = if topic.starts_with('$') { "$" } else { "-" };
-        if let Some(rows) = self.wild[SHARD].read() {
-            rows.matches(&format!("{FIRST_LEVEL}{level}/{topic}"), |row| add(row, found));
+        if let Some(rows) = self.wildcard[FULL_QUEUE_SHARD].read() {
+            rows.matches(&format!("{PREFIX}{level}/{topic}"), |row| add_matches(row, found));
         }
     }
 }

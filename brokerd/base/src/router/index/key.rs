@@ -5,21 +5,21 @@ use std::hash::{BuildHasher, Hasher};
 use platform::hash::QualityState;
 
 #[derive(Clone, Debug)]
-pub(super) struct Key {
+pub(super) struct HashKey {
     state: QualityState,
     /// The bits of a hash that are used: all of them, except in tests.
-    bits: u64,
+    mask: u64,
 }
 
-impl Key {
+impl HashKey {
     pub(super) fn new(bits: u64) -> Self {
-        Self { state: QualityState::default(), bits }
+        Self { state: QualityState::default(), mask: bits }
     }
 
     #[inline]
     pub(super) fn hash(&self, text: &str) -> u64 {
         let mut hasher = self.state.build_hasher();
         hasher.write(text.as_bytes());
-        hasher.finish() & self.bits
+        hasher.finish() & self.mask
     }
 }

@@ -17,10 +17,10 @@ mod tests;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-use exact::Exact;
+use exact::ExactFilters;
 pub use fingerprints::Fingerprint;
-pub use full_queues::{full_queue_filter, is_of_full_queues};
-use key::Key;
+pub use full_queues::{full_queue_filter, is_full_queue_filter};
+use key::HashKey;
 use mqtt::topic::is_shared;
 use mqtt::trie::Trie;
 use row::Row;
@@ -33,10 +33,10 @@ const SHARDS: usize = 64;
 
 #[derive(Debug)]
 pub struct Index {
-    exact: Box<[Shard<Exact<Row>>]>,
+    exact: Box<[Shard<ExactFilters<Row>>]>,
     /// The last two shards have the filters that begin with a wildcard, and those of full queues.
-    wild: Box<[Shard<Trie<Row>>]>,
-    key: Key,
+    wildcard: Box<[Shard<Trie<Row>>]>,
+    key: HashKey,
     local_filters: AtomicUsize,
     local_subscriptions: AtomicUsize,
     groups: Groups,
@@ -54,8 +54,8 @@ pub struct Counts {
 /// Runs `$then` with the shard of `$filter`, whichever kind it is.
 macro_rules! with_shard {
     ($index:ident, $filter:expr, |$shard:ident| $then:expr) => {
-        if is_wild($filter) {
-            let $shard = $index.wild_shard($filter);
+        if has_wildcard($filter) {
+            let $shard = $index.wildcard_shard($filter);
             $then
         } else {
             let $shard = $index.exact_shard($filter);
@@ -74,20 +74,20 @@ impl Index {
     /// An empty index. `strategy` is for shared groups.
     #[must_use]
     pub fn new(strategy: super::Strategy) -> Self {
-        Self::with_key(strategy, Key::new(u64::MAX))
+        Self::with_key(strategy, HashKey::new(u64::MAX))
     }
 
     /// For tests: many filters have equal hashes, because hashes have only these bits.
     #[must_use]
     pub fn colliding(bits: u64) -> Self {
-        Self::with_key(super::Strategy::default(), Key::new(bits))
+        Self::with_key(super::Strategy::default(), HashKey::new(bits))
     }
 
-    fn with_key(strategy: super::Strategy, key: Key) -> Self {
+    fn with_key(strategy: super::Strategy, key: HashKey) -> Self {
         Self {
             groups: Groups::new(strategy),
-            exact: (0..SHARDS).map(|_| Shard::new(Exact::new(key.clone()))).collect(),
-            wild: (0..=full_queues::SHARD).map(|_| Shard::new(Trie::default())).collect(),
+            exact: (0..SHARDS).map(|_| Shard::new(ExactFilters::new(key.clone()))).collect(),
+            wildcard: (0..=full_queues::FULL_QUEUE_SHARD).map(|_| Shard::new(Trie::default())).collect(),
             key,
             local_filters: AtomicUsize::new(0),
             local_subscriptions: AtomicUsize::new(0),
@@ -134,13 +134,13 @@ impl Index {
         with_shard!(self, filter, |shard| shard.write(|rows| {
             let Some(row) = rows.get_mut(filter) else { return false };
             let is_another = |serial| row.find(worker, session).is_none_or(|one| one.serial != serial);
-            if serial.is_some_and(is_another) || !row.take(worker, session) {
+            if serial.is_some_and(is_another) || !row.remove(worker, session) {
                 return false;
             }
             self.local_subscriptions.fetch_sub(1, Ordering::Relaxed);
             if row.local().is_empty() {
                 self.local_filters.fetch_sub(1, Ordering::Relaxed);
-                if row.is_unheld() {
+                if row.is_empty() {
                     rows.remove(filter);
                 }
                 last();
@@ -153,13 +153,13 @@ impl Index {
         let hash = self.key.hash(topic);
         if let Some(rows) = self.exact[hash as usize % SHARDS].read() {
             if let Some(row) = rows.get(topic, hash) {
-                add(row, found);
+                add_matches(row, found);
             }
-            found.remote = found.remote.union(rows.remote.holders(hash));
+            found.remote = found.remote.union(rows.remote.peers_with(hash));
         }
-        for shard in [self.level_shard(topic), &self.wild[SHARDS]] {
+        for shard in [self.level_shard(topic), &self.wildcard[SHARDS]] {
             if let Some(rows) = shard.read() {
-                rows.matches(topic, |row| add(row, found));
+                rows.matches(topic, |row| add_matches(row, found));
             }
         }
     }
@@ -188,18 +188,18 @@ impl Index {
             return self.groups.holders(filter);
         }
         let count = |row: Option<&Row>| row.map_or((0, PeerSet::default()), |row| (row.local().len(), row.remote()));
-        if is_wild(filter) {
-            return self.wild_shard(filter).read().map_or_else(Default::default, |rows| count(rows.get(filter)));
+        if has_wildcard(filter) {
+            return self.wildcard_shard(filter).read().map_or_else(Default::default, |rows| count(rows.get(filter)));
         }
         let hash = self.key.hash(filter);
         let rows = self.exact[hash as usize % SHARDS].read();
-        rows.map_or_else(Default::default, |rows| (count(rows.get(filter, hash)).0, rows.remote.holders(hash)))
+        rows.map_or_else(Default::default, |rows| (count(rows.get(filter, hash)).0, rows.remote.peers_with(hash)))
     }
 
     /// Takes no lock, so the three numbers may be one change apart.
     pub fn counts(&self) -> Counts {
         let exact: usize = self.exact.iter().map(Shard::entries).sum();
-        let wild: usize = self.wild.iter().map(Shard::entries).sum();
+        let wild: usize = self.wildcard.iter().map(Shard::entries).sum();
         let (local_groups, members, groups) = self.groups.counts();
         Counts {
             local_filters: self.local_filters.load(Ordering::Relaxed) + local_groups,
@@ -211,17 +211,21 @@ impl Index {
     fn collect(&self, wanted: impl Fn(&Row) -> bool) -> Vec<Arc<str>> {
         let mut found = Vec::new();
         self.exact.iter().for_each(|shard| shard.collect(&wanted, &mut found));
-        self.wild.iter().for_each(|shard| shard.collect(&wanted, &mut found));
+        self.wildcard.iter().for_each(|shard| shard.collect(&wanted, &mut found));
         found
     }
 
     #[inline]
-    fn exact_shard(&self, filter: &str) -> &Shard<Exact<Row>> {
+    fn exact_shard(&self, filter: &str) -> &Shard<ExactFilters<Row>> {
         &self.exact[self.key.hash(filter) as usize % SHARDS]
     }
 
-    fn wild_shard(&self, filter: &str) -> &Shard<Trie<Row>> {
-        if is_of_full_queues(filter) { &self.wild[full_queues::SHARD] } else { self.level_shard(filter) }
+    fn wildcard_shard(&self, filter: &str) -> &Shard<Trie<Row>> {
+        if is_full_queue_filter(filter) {
+            &self.wildcard[full_queues::FULL_QUEUE_SHARD]
+        } else {
+            self.level_shard(filter)
+        }
     }
 
     #[inline]
@@ -229,17 +233,17 @@ impl Index {
         // `split_once` costs 150 instructions more, whenever the compiler does not inline its searcher.
         let level = filter.bytes().position(|byte| byte == b'/').map_or(filter, |end| &filter[..end]);
         match level {
-            "+" | "#" => &self.wild[SHARDS],
-            _ => &self.wild[self.key.hash(level) as usize % SHARDS],
+            "+" | "#" => &self.wildcard[SHARDS],
+            _ => &self.wildcard[self.key.hash(level) as usize % SHARDS],
         }
     }
 }
 
-fn is_wild(filter: &str) -> bool {
+fn has_wildcard(filter: &str) -> bool {
     filter.contains(['+', '#'])
 }
 
-fn add(row: &Row, found: &mut Matches) {
+fn add_matches(row: &Row, found: &mut Matches) {
     let local = row.local();
     found.local.extend_from_slice(local);
     found.local_filters += usize::from(!local.is_empty());

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use super::fingerprints::Fingerprint;
 use super::row::Row;
-use super::{Index, is_wild};
+use super::{Index, has_wildcard};
 use crate::router::PeerSlot;
 
 impl Index {
@@ -13,7 +13,7 @@ impl Index {
             self.add_fingerprint(fingerprint, peer);
             return;
         }
-        self.wild_shard(filter).write(|rows| {
+        self.wildcard_shard(filter).write(|rows| {
             let row = match rows.get_mut(filter) {
                 Some(row) => row,
                 None => rows.get_or_insert_with(&Arc::from(filter), Row::default),
@@ -27,10 +27,10 @@ impl Index {
             self.remove_fingerprint(fingerprint, peer);
             return;
         }
-        self.wild_shard(filter).write(|rows| {
+        self.wildcard_shard(filter).write(|rows| {
             let Some(row) = rows.get_mut(filter) else { return };
             row.set_remote(row.remote().without(peer));
-            if row.is_unheld() {
+            if row.is_empty() {
                 rows.remove(filter);
             }
         });
@@ -39,13 +39,13 @@ impl Index {
     /// What this index keeps of a peer's filter, unless the filter has a wildcard.
     #[must_use]
     pub fn fingerprint(&self, filter: &str) -> Option<Fingerprint> {
-        (!is_wild(filter)).then(|| Fingerprint::new(self.key.hash(filter)))
+        (!has_wildcard(filter)).then(|| Fingerprint::new(self.key.hash(filter)))
     }
 
     #[must_use]
     pub fn has_fingerprint(&self, fingerprint: Fingerprint, peer: PeerSlot) -> bool {
         let rows = self.exact[fingerprint.shard()].read();
-        rows.is_some_and(|rows| rows.remote.holders(fingerprint.get()).contains(peer))
+        rows.is_some_and(|rows| rows.remote.peers_with(fingerprint.get()).contains(peer))
     }
 
     /// Returns whether the peer did not have it.
@@ -79,7 +79,7 @@ impl Index {
     /// The filters of a peer that are kept as text: those with a wildcard, and shared groups.
     pub fn remote_texts(&self, peer: PeerSlot) -> Vec<Arc<str>> {
         let mut found = Vec::new();
-        self.wild.iter().for_each(|shard| shard.collect(|row| row.remote().contains(peer), &mut found));
+        self.wildcard.iter().for_each(|shard| shard.collect(|row| row.remote().contains(peer), &mut found));
         found.append(&mut self.groups.of_peer(peer));
         found
     }
@@ -88,7 +88,7 @@ impl Index {
     /// stay.
     pub fn clear_remote(&self, peer: PeerSlot) {
         self.retain_fingerprints(peer, |_| false);
-        self.wild.iter().for_each(|shard| shard.clear_remote(peer));
+        self.wildcard.iter().for_each(|shard| shard.clear_remote(peer));
         self.groups.clear_remote(peer);
     }
 }

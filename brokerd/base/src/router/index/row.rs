@@ -5,24 +5,24 @@ use hashbrown::HashTable;
 use super::super::{PeerSet, Subscriber};
 
 /// A list with more subscribers has a table of positions.
-const LARGE: usize = 32;
+const MAX_UNINDEXED: usize = 32;
 
 /// The subscribers and peers of a filter, in 16 bytes, because most filters have only one.
 #[derive(Debug, Default)]
 pub(super) enum Row {
     #[default]
-    Unheld,
+    Empty,
     One(Subscriber),
     /// Only peers, all with slots below 64.
     Peers(u64),
     /// Several subscribers, subscribers and peers, or other peers.
-    Many(Box<Many>),
+    Many(Box<LargeRow>),
 }
 
 impl Row {
     pub(super) fn local(&self) -> &[Subscriber] {
         match self {
-            Self::Unheld | Self::Peers(_) => &[],
+            Self::Empty | Self::Peers(_) => &[],
             Self::One(one) => std::slice::from_ref(one),
             Self::Many(many) => &many.list,
         }
@@ -30,20 +30,20 @@ impl Row {
 
     pub(super) fn remote(&self) -> PeerSet {
         match self {
-            Self::Unheld | Self::One(_) => PeerSet::default(),
+            Self::Empty | Self::One(_) => PeerSet::default(),
             Self::Peers(peers) => PeerSet((*peers).into()),
             Self::Many(many) => many.remote,
         }
     }
 
-    pub(super) const fn is_unheld(&self) -> bool {
-        matches!(self, Self::Unheld)
+    pub(super) const fn is_empty(&self) -> bool {
+        matches!(self, Self::Empty)
     }
 
     /// Adds a subscriber, or replaces the one of its session. Returns whether it is new.
     pub(super) fn put(&mut self, subscriber: Subscriber) -> bool {
         match self {
-            Self::Unheld => {
+            Self::Empty => {
                 *self = Self::One(subscriber);
                 true
             }
@@ -51,7 +51,7 @@ impl Row {
                 *one = subscriber;
                 false
             }
-            _ => self.change(|many| many.put(subscriber)),
+            _ => self.modify(|many| many.put(subscriber)),
         }
     }
 
@@ -62,37 +62,37 @@ impl Row {
         }
     }
 
-    pub(super) fn take(&mut self, worker: u16, session: u32) -> bool {
+    pub(super) fn remove(&mut self, worker: u16, session: u32) -> bool {
         match self {
-            Self::Unheld | Self::Peers(_) => false,
+            Self::Empty | Self::Peers(_) => false,
             Self::One(one) => {
                 let found = key(one) == (worker, session);
                 if found {
-                    *self = Self::Unheld;
+                    *self = Self::Empty;
                 }
                 found
             }
-            Self::Many(_) => self.change(|many| many.take((worker, session))),
+            Self::Many(_) => self.modify(|many| many.remove((worker, session))),
         }
     }
 
     pub(super) fn set_remote(&mut self, peers: PeerSet) {
         match (&self, u64::try_from(peers.0)) {
-            (Self::Unheld | Self::Peers(_), Ok(0)) => *self = Self::Unheld,
-            (Self::Unheld | Self::Peers(_), Ok(few)) => *self = Self::Peers(few),
-            _ => self.change(|many| many.remote = peers),
+            (Self::Empty | Self::Peers(_), Ok(0)) => *self = Self::Empty,
+            (Self::Empty | Self::Peers(_), Ok(few)) => *self = Self::Peers(few),
+            _ => self.modify(|many| many.remote = peers),
         }
     }
 
     /// Changes the row in its largest form, and then stores it in the smallest one.
-    fn change<R>(&mut self, change: impl FnOnce(&mut Many) -> R) -> R {
+    fn modify<R>(&mut self, change: impl FnOnce(&mut LargeRow) -> R) -> R {
         let mut many = match std::mem::take(self) {
             Self::Many(many) => many,
-            other => Box::new(Many { list: other.local().to_vec(), remote: other.remote(), places: None }),
+            other => Box::new(LargeRow { list: other.local().to_vec(), remote: other.remote(), positions: None }),
         };
         let answer = change(&mut many);
         *self = match (&many.list[..], u64::try_from(many.remote.0)) {
-            ([], Ok(0)) => Self::Unheld,
+            ([], Ok(0)) => Self::Empty,
             ([], Ok(few)) => Self::Peers(few),
             ([one], Ok(0)) => Self::One(*one),
             _ => Self::Many(many),
@@ -102,15 +102,15 @@ impl Row {
 }
 
 #[derive(Debug)]
-pub(super) struct Many {
+pub(super) struct LargeRow {
     list: Vec<Subscriber>,
     remote: PeerSet,
     /// The position of each session in a large `list`. Without it, 100,000 departing clients would cause ten billion
     /// comparisons. It is boxed, because most lists are small.
-    places: Option<Box<HashTable<u32>>>,
+    positions: Option<Box<HashTable<u32>>>,
 }
 
-impl Many {
+impl LargeRow {
     fn put(&mut self, subscriber: Subscriber) -> bool {
         if let Some(place) = self.find(key(&subscriber)) {
             self.list[place] = subscriber;
@@ -118,12 +118,12 @@ impl Many {
         }
         let place = self.list.len() as u32;
         self.list.push(subscriber);
-        let Self { list, places, .. } = self;
+        let Self { list, positions: places, .. } = self;
         let rehash = |place: &u32| hash(key(&list[*place as usize]));
         if let Some(places) = places {
             places.insert_unique(hash(key(&subscriber)), place, rehash);
-        } else if list.len() > LARGE {
-            let mut table = HashTable::with_capacity(2 * LARGE);
+        } else if list.len() > MAX_UNINDEXED {
+            let mut table = HashTable::with_capacity(2 * MAX_UNINDEXED);
             for (place, subscriber) in (0..).zip(list.iter()) {
                 table.insert_unique(hash(key(subscriber)), place, rehash);
             }
@@ -132,10 +132,10 @@ impl Many {
         true
     }
 
-    fn take(&mut self, session: (u16, u32)) -> bool {
+    fn remove(&mut self, session: (u16, u32)) -> bool {
         let Some(place) = self.find(session) else { return false };
         self.list.swap_remove(place);
-        let Self { list, places, .. } = self;
+        let Self { list, positions: places, .. } = self;
         if let Some(table) = places {
             if let Ok(found) = table.find_entry(hash(session), |at| *at as usize == place) {
                 found.remove();
@@ -145,9 +145,9 @@ impl Many {
             {
                 *at = place as u32;
             }
-            if list.len() <= LARGE / 2 {
+            if list.len() <= MAX_UNINDEXED / 2 {
                 *places = None;
-            } else if table.capacity() > 4 * list.len() + LARGE {
+            } else if table.capacity() > 4 * list.len() + MAX_UNINDEXED {
                 table.shrink_to(2 * list.len(), |place| hash(key(&list[*place as usize])));
             }
         }
@@ -158,7 +158,7 @@ impl Many {
     }
 
     fn find(&self, session: (u16, u32)) -> Option<usize> {
-        let Some(places) = &self.places else {
+        let Some(places) = &self.positions else {
             return self.list.iter().position(|subscriber| key(subscriber) == session);
         };
         places.find(hash(session), |place| key(&self.list[*place as usize]) == session).map(|place| *place as usize)

@@ -6,12 +6,12 @@ use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use mqtt::trie::Trie;
 use parking_lot::{RwLock, RwLockReadGuard, RwLockWriteGuard};
 
-use super::exact::Exact;
+use super::exact::ExactFilters;
 use super::row::Row;
 use crate::router::PeerSlot;
 
 /// The number of rows to visit while the lock is held.
-const CHUNK: usize = 1024;
+const CHUNK_SIZE: usize = 1024;
 
 pub(super) trait Rows {
     fn len(&self) -> usize;
@@ -44,7 +44,7 @@ macro_rules! rows {
     };
 }
 
-rows!(Exact, |exact: &Exact<Row>| exact.len() + exact.remote.len());
+rows!(ExactFilters, |exact: &ExactFilters<Row>| exact.len() + exact.remote.len());
 rows!(Trie, Trie::len);
 
 #[derive(Debug, Default)]
@@ -95,13 +95,13 @@ impl<T: Rows> Shard<T> {
         while end > 0 {
             end = self.write(|rows| {
                 let end = end.min(rows.len());
-                let start = end.saturating_sub(CHUNK);
+                let start = end.saturating_sub(CHUNK_SIZE);
                 for position in (start..end).rev() {
                     let Some((filter, row)) = rows.at_mut(position) else {
                         continue;
                     };
                     row.set_remote(row.remote().without(peer));
-                    if row.is_unheld() {
+                    if row.is_empty() {
                         let filter = Arc::clone(filter);
                         rows.remove(&filter);
                     }
@@ -119,7 +119,7 @@ impl<T: Rows> Shard<T> {
         while end > 0 {
             let Some(rows) = self.read() else { break };
             end = end.min(rows.len());
-            let start = end.saturating_sub(CHUNK);
+            let start = end.saturating_sub(CHUNK_SIZE);
             let chunk = (start..end).filter_map(|position| rows.at(position));
             found.extend(chunk.filter(|(_, row)| wanted(row)).map(|(filter, _)| Arc::clone(filter)));
             end = start;

@@ -124,7 +124,7 @@ fn sorted(mut filters: Vec<Arc<str>>) -> Vec<String> {
 
 proptest! {
     #[test]
-    fn a_storm_of_changes_leaves_what_the_model_holds(
+    fn index_matches_model_after_random_changes(
         changes in prop::collection::vec(change(), 1..150),
         topics in prop::collection::vec(prop::collection::vec(level(), 1..5), 1..20),
     ) {
@@ -137,7 +137,7 @@ proptest! {
         }
         let local: Vec<_> = model.local.keys().cloned().collect();
         prop_assert_eq!(&sorted(index.local_filters()), &local);
-        let (wild, exact): (BTreeSet<_>, BTreeSet<_>) = model.remote.iter().partition(|(filter, _)| is_wild(filter));
+        let (wild, exact): (BTreeSet<_>, BTreeSet<_>) = model.remote.iter().partition(|(filter, _)| has_wildcard(filter));
         for peer in PEERS {
             let texts = wild.iter().filter(|(_, held_by)| *held_by == peer).map(|(filter, _)| filter.clone());
             prop_assert_eq!(sorted(index.remote_texts(PeerSlot(peer))), texts.collect::<Vec<_>>());
@@ -168,7 +168,7 @@ proptest! {
                 let new = model.insert((worker, session), serial).is_none();
                 prop_assert_eq!(row.put(subscriber(worker, session, serial)), new);
             } else {
-                prop_assert_eq!(row.take(worker, session), model.remove(&(worker, session)).is_some());
+                prop_assert_eq!(row.remove(worker, session), model.remove(&(worker, session)).is_some());
             }
             let mut held: Vec<_> = row.local().iter().map(|s| ((s.worker, s.session), s.serial)).collect();
             held.sort_unstable();
@@ -178,7 +178,7 @@ proptest! {
 }
 
 #[test]
-fn a_filter_with_100_000_subscribers_lets_them_go_one_by_one() {
+fn large_filter_unsubscribes_one_by_one() {
     let (index, filter) = (Index::default(), Arc::<str>::from("fan/out"));
     for session in 0..100_000 {
         index.subscribe(&filter, subscriber(0, session, session), || 1);
@@ -206,7 +206,7 @@ fn the_text_of_a_filter_is_shared_not_copied() {
 }
 
 #[test]
-fn first_and_last_alternate_under_threads_that_share_filters() {
+fn first_and_last_callbacks_alternate_across_threads() {
     let index = Index::default();
     let filters: Vec<Arc<str>> = ["a/b", "a/+", "#"].map(Arc::from).into();
     let present: Vec<AtomicI64> = filters.iter().map(|_| AtomicI64::new(0)).collect();

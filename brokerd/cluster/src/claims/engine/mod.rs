@@ -1,7 +1,7 @@
 //! The state machine of a registrar: rows, the view, and the progress of announcements. Performs no I/O and never
 //! waits. The other files of `claims` execute its decisions.
 
-mod hearing;
+mod announcements;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -10,16 +10,16 @@ use brokerd_base::registry::{Claim, Clock, Epoch, Holder, Loss, Owned, Recent};
 use platform::hash::{HashMap, HashSet};
 use tokio::time::Instant;
 
-pub(super) use self::hearing::Announcement;
-use super::ends::Ends;
+pub(super) use self::announcements::Announcement;
+use super::ended::EndedSessions;
 use super::rows::{Ownership, Rows};
 use super::view::View;
 use super::wills::Wills;
 
 /// A node whose claim was not answered announces its session within this time.
-const DOUBT: Duration = Duration::from_secs(3);
+const ANNOUNCE_GRACE: Duration = Duration::from_secs(3);
 /// Within this time, a claimant has fetched a session, or the session's node has taken it back.
-const UNSETTLED: Duration = Duration::from_secs(30);
+const MOVE_GRACE: Duration = Duration::from_secs(30);
 
 pub(super) struct Engine {
     node: String,
@@ -38,12 +38,12 @@ pub(super) struct Engine {
     /// Ids that this node is claiming: the number of claims, and the highest epoch at which another node has claimed
     /// the id meanwhile.
     pending: HashMap<Arc<str>, (usize, Epoch)>,
-    pub(super) ends: Ends,
+    pub(super) ended: EndedSessions,
     /// The nodes that are up. They form the view, unless it is pinned to the members of an agreed view.
     live: Vec<String>,
     pinning: Pinning,
     /// Ids whose claims reached this node too late, and until when their claimants may own them unreported.
-    late: Recent<Arc<str>, Instant>,
+    late_claims: Recent<Arc<str>, Instant>,
     /// Ids that two nodes have owned, and until when the loser may keep its session for a fetch.
     contested: Recent<Arc<str>, Instant>,
 }
@@ -62,40 +62,40 @@ struct Peer {
     /// announce everything again, because it was not notified of its lost sessions.
     since: u64,
     /// The time since which the peer tracks this node, as last reported, or 0 before the first report.
-    hears_since: u64,
+    peer_since: u64,
     is_announcing: bool,
     /// The view for which the peer has everything from this node.
     announced: Option<Arc<View>>,
     /// Increases when announcements to the peer may be lost.
-    distrusted: u64,
+    generation: u64,
     /// The view for which this node has everything from the peer.
-    done: Option<u64>,
+    received_view: Option<u64>,
     /// Until then, the peer may own ids that it could not report.
-    doubtful_until: Option<Instant>,
+    unsure_until: Option<Instant>,
 }
 
 impl Peer {
-    fn is_doubtful(&self, now: Instant) -> bool {
-        self.doubtful_until.is_some_and(|until| now < until)
+    fn is_unsure(&self, now: Instant) -> bool {
+        self.unsure_until.is_some_and(|until| now < until)
     }
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Found {
+pub(super) struct OwnerInfo {
     pub(super) owner: String,
     pub(super) epoch: Epoch,
     pub(super) holder: Holder,
 }
 
 #[derive(Debug, PartialEq, Eq)]
-pub(super) struct Decided {
+pub(super) struct Decision {
     pub(super) epoch: Epoch,
     /// The previous owner, even if this node does not see it. The claimant may.
     pub(super) previous: Option<String>,
     pub(super) losers: Vec<String>,
 }
 
-impl Decided {
+impl Decision {
     /// Whether the previous owner cannot be notified, because it is gone or has not announced its sessions.
     pub(super) fn is_owner_silent(&self, claimant: &str) -> bool {
         self.previous.as_ref().is_some_and(|previous| previous != claimant && !self.losers.contains(previous))
@@ -103,14 +103,14 @@ impl Decided {
 }
 
 pub(super) enum Step {
-    Decided(Decided),
+    Decided(Decision),
     /// The rows are not sufficient. Query these nodes first.
-    Ask(Vec<String>),
+    Query(Vec<String>),
     /// Another holder seems to have the id. Ask this owner whether that is still true.
-    Verify(Found),
+    Verify(OwnerInfo),
 }
 
-pub(super) struct Lost {
+pub(super) struct LostSession {
     pub(super) owner: String,
     pub(super) client_id: Arc<str>,
     pub(super) loss: Loss,
@@ -122,7 +122,7 @@ impl Engine {
         let instance = clock.now();
         let (rows, peers, pending) = (Rows::new(), HashMap::default(), HashMap::default());
         let wills = Wills::new(max_wills_bytes);
-        let (cancelled, adopted, ends, late) = (0, HashSet::default(), Ends::new(), Recent::default());
+        let (cancelled, adopted, ends, late) = (0, HashSet::default(), EndedSessions::new(), Recent::default());
         Self {
             node,
             clock,
@@ -134,8 +134,8 @@ impl Engine {
             peers,
             adopted,
             pending,
-            ends,
-            late,
+            ended: ends,
+            late_claims: late,
             contested: Recent::default(),
             live: Vec::new(),
             pinning: Pinning::Never,
@@ -159,7 +159,7 @@ impl Engine {
         for peer in self.peers.values_mut().filter(|_| announces_all) {
             // As a difference to an empty view, the announcements to all peers share one scan, which begins at once.
             peer.announced = peer.announced.take().map(|_| Arc::new(View::new(Vec::new())));
-            peer.distrusted += 1;
+            peer.generation += 1;
         }
         self.set_view(View::new(members).in_round(round))
     }
@@ -186,14 +186,14 @@ impl Engine {
         }
         self.peers.retain(|name, peer| view.contains(name) || peer.is_announcing);
         for peer in self.peers.iter_mut().filter(|(name, _)| !view.contains(name)).map(|(_, peer)| peer) {
-            (peer.since, peer.announced, peer.done) = (0, None, None);
-            peer.distrusted += 1;
+            (peer.since, peer.announced, peer.received_view) = (0, None, None);
+            peer.generation += 1;
         }
         for gone in self.view.names().filter(|name| !view.contains(name)) {
-            self.wills.lost(gone);
+            self.wills.on_owner_lost(gone);
         }
 
-        let again = self.ends.on_view(&self.view, &view);
+        let again = self.ended.on_view(&self.view, &view);
         self.view = Arc::new(view);
         self.adopted.clear(); // the new view distributes the sessions differently
         let others: Vec<_> = self.others().map(str::to_owned).collect();
@@ -206,7 +206,7 @@ impl Engine {
 
     /// Whether a node is notified of its lost sessions. This includes nodes that announced sessions before they joined
     /// the view.
-    pub(super) fn is_told(&self, node: &str) -> bool {
+    pub(super) fn is_tracked(&self, node: &str) -> bool {
         self.view.contains(node) || self.peers.get(node).is_some_and(|peer| peer.since != 0)
     }
 
@@ -214,61 +214,61 @@ impl Engine {
     /// is no owner.
     pub(super) fn is_complete(&self) -> bool {
         let mut others = self.others();
-        others.all(|name| self.peers.get(name).is_some_and(|peer| peer.done == Some(self.view.hash)))
+        others.all(|name| self.peers.get(name).is_some_and(|peer| peer.received_view == Some(self.view.hash)))
     }
 
     /// Whether a peer may see nodes that this one has not met yet.
     pub(super) fn may_miss_nodes_of(&self, peer: &str) -> bool {
-        !self.is_pinned() && self.peers.get(peer).is_none_or(|peer| peer.done != Some(self.view.hash))
+        !self.is_pinned() && self.peers.get(peer).is_none_or(|peer| peer.received_view != Some(self.view.hash))
     }
 
     /// Claims of a node may have been lost. Until it has announced its own decisions, every claim asks it.
-    pub(super) fn note_silence(&mut self, node: &str) {
-        self.peers.entry_ref(node).or_default().doubtful_until = Some(Instant::now() + DOUBT);
+    pub(super) fn record_silence(&mut self, node: &str) {
+        self.peers.entry_ref(node).or_default().unsure_until = Some(Instant::now() + ANNOUNCE_GRACE);
     }
 
     /// A claim arrived after its claimant had stopped waiting. Until the claimant has announced its own decision, claims
     /// of this id ask all nodes.
-    pub(super) fn note_late(&mut self, client_id: Arc<str>) {
-        self.late.note(client_id, Instant::now() + DOUBT);
+    pub(super) fn record_late_claim(&mut self, client_id: Arc<str>) {
+        self.late_claims.note(client_id, Instant::now() + ANNOUNCE_GRACE);
     }
 
-    pub(super) fn begin(&mut self, claimant: &str, claim: &Claim) -> Step {
+    pub(super) fn begin_decision(&mut self, claimant: &str, claim: &Claim) -> Step {
         let (is_known, now) = (self.rows.get(&claim.client_id).is_some(), Instant::now());
-        let asks_all = self.asks_all(claim, now);
-        let asked = self.others().filter(|name| asks_all || !self.is_sure(name, is_known, now));
+        let asks_all = self.queries_all(claim, now);
+        let asked = self.others().filter(|name| asks_all || !self.is_up_to_date(name, is_known, now));
         let asked: Vec<String> = asked.map(str::to_owned).collect();
-        if asked.is_empty() && !asks_all { self.decide(claimant, claim, &[], &[]) } else { Step::Ask(asked) }
+        if asked.is_empty() && !asks_all { self.decide(claimant, claim, &[], &[]) } else { Step::Query(asked) }
     }
 
     /// Whether a claim that begins now would ask this peer.
-    pub(super) fn must_ask(&self, peer: &str, claim: &Claim) -> bool {
+    pub(super) fn must_query(&self, peer: &str, claim: &Claim) -> bool {
         let (is_known, now) = (self.rows.get(&claim.client_id).is_some(), Instant::now());
-        self.asks_all(claim, now) || !self.is_sure(peer, is_known, now)
+        self.queries_all(claim, now) || !self.is_up_to_date(peer, is_known, now)
     }
 
     /// An orphan's node has failed. Its client may be connecting to a node that could not reach this one.
-    fn asks_all(&self, claim: &Claim, now: Instant) -> bool {
-        claim.is_orphan || self.late.get(&claim.client_id).is_some_and(|until| now < *until)
+    fn queries_all(&self, claim: &Claim, now: Instant) -> bool {
+        claim.is_orphan || self.late_claims.get(&claim.client_id).is_some_and(|until| now < *until)
     }
 
     /// Whether a peer can add nothing to the rows. `is_known` means that the id has a row.
-    fn is_sure(&self, name: &str, is_known: bool, now: Instant) -> bool {
+    fn is_up_to_date(&self, name: &str, is_known: bool, now: Instant) -> bool {
         match self.peers.get(name) {
-            Some(peer) => (is_known || peer.done == Some(self.view.hash)) && !peer.is_doubtful(now),
+            Some(peer) => (is_known || peer.received_view == Some(self.view.hash)) && !peer.is_unsure(now),
             None => is_known,
         }
     }
 
     /// Grants an epoch above all known ones, unless another holder has the id. `gone` has the owners that were asked
     /// and no longer have it.
-    pub(super) fn decide(&mut self, claimant: &str, claim: &Claim, found: &[Found], gone: &[Found]) -> Step {
-        let row = self.found(&claim.client_id);
-        let mut known: Vec<&Found> = row.iter().chain(found).collect();
+    pub(super) fn decide(&mut self, claimant: &str, claim: &Claim, found: &[OwnerInfo], gone: &[OwnerInfo]) -> Step {
+        let row = self.owner_info(&claim.client_id);
+        let mut known: Vec<&OwnerInfo> = row.iter().chain(found).collect();
         known.sort_by_key(|found| std::cmp::Reverse((found.epoch, self.view.contains(&found.owner))));
         // Owners below the claimant's own epoch have already lost the id. The claimant checked its own sessions before.
         let mut others = known.iter().take_while(|found| found.owner != claimant);
-        let is_rival = |found: &&&Found| {
+        let is_rival = |found: &&&OwnerInfo| {
             let is_alive = claim.is_orphan && found.epoch > claim.known;
             let has_it = is_alive || found.holder.is_rival_of(claim.holder);
             has_it && self.view.contains(&found.owner) && !gone.contains(found)
@@ -287,13 +287,13 @@ impl Engine {
         if claim.clean_start && self.may_be_moving(&claim.client_id, epoch) {
             losers.extend(self.view.names().filter(|name| *name != claimant).map(str::to_owned));
         }
-        for Found { owner, .. } in known {
-            if owner != claimant && self.is_told(owner) && !losers.contains(owner) {
+        for OwnerInfo { owner, .. } in known {
+            if owner != claimant && self.is_tracked(owner) && !losers.contains(owner) {
                 losers.push(owner.clone());
             }
         }
-        self.set(claimant, claim, epoch);
-        Step::Decided(Decided { epoch, previous, losers })
+        self.set_owner(claimant, claim, epoch);
+        Step::Decided(Decision { epoch, previous, losers })
     }
 
     /// Grants an offered id, unless another claim may have come first.
@@ -302,7 +302,8 @@ impl Engine {
         claimant: &str,
         Owned { client_id, epoch: known, holder }: Owned,
     ) -> Option<Epoch> {
-        let last = self.rows.get(&client_id).map_or(Epoch(0), |(_, row)| row.epoch).max(self.ends.of(&client_id));
+        let last =
+            self.rows.get(&client_id).map_or(Epoch(0), |(_, row)| row.epoch).max(self.ended.last_epoch(&client_id));
         let claim = Claim {
             client_id,
             holder,
@@ -312,62 +313,62 @@ impl Engine {
             session_expiry: u32::MAX,
             known,
         };
-        let is_sure = self.is_pinned() || !self.others().any(|peer| self.must_ask(peer, &claim));
+        let is_sure = self.is_pinned() || !self.others().any(|peer| self.must_query(peer, &claim));
         if last > known || !is_sure || self.view.registrar(&claim.client_id) != self.node {
             return None;
         }
         let epoch = Epoch(self.clock.above(known.0));
-        self.set(claimant, &claim, epoch);
+        self.set_owner(claimant, &claim, epoch);
         Some(epoch)
     }
 
     /// Whether the last owner may not have fetched the previous session yet. No row names the node of that session.
     fn may_be_moving(&self, client_id: &Arc<str>, now: Epoch) -> bool {
-        let is_recent = |epoch: Epoch| Duration::from_micros(now.0.saturating_sub(epoch.0)) < UNSETTLED;
+        let is_recent = |epoch: Epoch| Duration::from_micros(now.0.saturating_sub(epoch.0)) < MOVE_GRACE;
         self.rows.get(client_id).is_some_and(|(_, row)| !row.clean_start && row.expiry > 0 && is_recent(row.epoch))
             || self.contested.get(client_id).is_some_and(|until| Instant::now() < *until)
     }
 
     /// An old owner has a higher epoch than the granted one. Raises the grant above it, unless a later claim has
     /// replaced the grant.
-    pub(super) fn raise(&mut self, claimant: &str, claim: &Claim, granted: Epoch, held: Epoch) -> Option<Epoch> {
+    pub(super) fn raise_epoch(&mut self, claimant: &str, claim: &Claim, granted: Epoch, held: Epoch) -> Option<Epoch> {
         self.rows.get(&claim.client_id).filter(|(_, row)| row.epoch == granted)?;
         let epoch = Epoch(self.clock.above(held.0.max(granted.0)));
-        self.set(claimant, claim, epoch);
+        self.set_owner(claimant, claim, epoch);
         Some(epoch)
     }
 
-    fn set(&mut self, owner: &str, claim: &Claim, epoch: Epoch) {
+    fn set_owner(&mut self, owner: &str, claim: &Claim, epoch: Epoch) {
         let (holder, expiry, clean_start) = (claim.holder, claim.session_expiry, claim.clean_start);
         if clean_start {
-            self.ends.note_clean(&claim.client_id, epoch);
+            self.ended.record_clean(&claim.client_id, epoch);
         }
         // The will of an orphan is not cancelled: it moves to the new owner with the session.
-        self.cancelled += u64::from(self.wills.claimed(&claim.client_id, epoch, clean_start) && !claim.is_orphan);
+        self.cancelled += u64::from(self.wills.on_claim(&claim.client_id, epoch, clean_start) && !claim.is_orphan);
         self.rows.set(&claim.client_id, &Ownership { owner, epoch, holder, expiry, clean_start });
     }
 
-    pub(super) fn found(&self, client_id: &str) -> Option<Found> {
+    pub(super) fn owner_info(&self, client_id: &str) -> Option<OwnerInfo> {
         let (owner, row) = self.rows.get(client_id)?;
-        Some(Found { owner: owner.to_string(), epoch: row.epoch, holder: row.holder })
+        Some(OwnerInfo { owner: owner.to_string(), epoch: row.epoch, holder: row.holder })
     }
 
     /// Records a session that this node owned before it became the registrar.
-    pub(super) fn note_own(&mut self, client_id: &Arc<str>, found: &Found) {
+    pub(super) fn record_local(&mut self, client_id: &Arc<str>, found: &OwnerInfo) {
         let (owner, epoch, holder) = (found.owner.as_str(), found.epoch, found.holder);
         self.rows.set(client_id, &Ownership { owner, epoch, holder, expiry: 0, clean_start: false });
     }
 
     /// Removes ended sessions of a node. Returns other owners of older sessions with the same ids, which are lost too.
-    pub(super) fn release(&mut self, owner: &str, owned: &[Owned]) -> Vec<Lost> {
+    pub(super) fn release(&mut self, owner: &str, owned: &[Owned]) -> Vec<LostSession> {
         let mut lost = Vec::new();
         for Owned { client_id, epoch, .. } in owned {
-            self.ends.note(client_id, *epoch);
-            let older = self.found(client_id).filter(|row| row.owner != owner && row.epoch < *epoch);
-            if let Some(Found { owner, .. }) = older {
+            self.ended.record(client_id, *epoch);
+            let older = self.owner_info(client_id).filter(|row| row.owner != owner && row.epoch < *epoch);
+            if let Some(OwnerInfo { owner, .. }) = older {
                 let loss = Loss { epoch: *epoch, ..Loss::default() };
                 self.rows.release(&owner, client_id, *epoch);
-                lost.push(Lost { owner, client_id: client_id.clone(), loss });
+                lost.push(LostSession { owner, client_id: client_id.clone(), loss });
             } else {
                 self.rows.release(owner, client_id, *epoch);
             }
@@ -393,14 +394,14 @@ impl Engine {
         self.pending.contains_key(client_id)
     }
 
-    pub(super) fn fence(&mut self, client_id: &str, epoch: Epoch) {
+    pub(super) fn record_rival(&mut self, client_id: &str, epoch: Epoch) {
         if let Some((_, fence)) = self.pending.get_mut(client_id) {
             *fence = epoch.max(*fence);
         }
     }
 
     /// The highest epoch that another node was granted during the current claim.
-    pub(super) fn fence_of(&self, client_id: &str) -> Epoch {
+    pub(super) fn rival_epoch(&self, client_id: &str) -> Epoch {
         self.pending.get(client_id).map_or(Epoch(0), |(_, fence)| *fence)
     }
 }

@@ -5,9 +5,9 @@ use std::task::Poll;
 use super::*;
 
 #[tokio::test(start_paused = true)]
-async fn a_claim_names_the_previous_owner_and_the_loser_is_told() {
+async fn claim_names_and_notifies_previous_owner() {
     let names = ["a", "b", "c"];
-    let sim = Sim::of(&names).await;
+    let sim = Sim::start(&names).await;
     for id in (0..50).map(|n| format!("device-{n}")) {
         let first = sim.claim("a", &id).await;
         assert_eq!(first.previous, None);
@@ -15,7 +15,7 @@ async fn a_claim_names_the_previous_owner_and_the_loser_is_told() {
         assert_eq!(second.previous.as_deref(), Some("a"));
         assert!(second.epoch > first.epoch);
         assert_eq!(sim.owners(&id), [("b", second.epoch)]);
-        let again = sim.claim_knowing("b", &id, second.epoch).await;
+        let again = sim.claim_with_epoch("b", &id, second.epoch).await;
         assert_eq!(again.previous, None, "its own earlier session is no other node's");
         let without_session = sim.claim("b", &id).await;
         assert_eq!(without_session.previous.as_deref(), Some("b"), "it has to search");
@@ -26,7 +26,7 @@ async fn a_claim_names_the_previous_owner_and_the_loser_is_told() {
 #[tokio::test(start_paused = true)]
 async fn claim_storm_leaves_highest_epoch() {
     let names = ["a", "b", "c", "d", "e"];
-    let sim = Arc::new(Sim::of(&names).await);
+    let sim = Arc::new(Sim::start(&names).await);
     for round in 0..20 {
         *sim.net.jitter.lock() = round;
         let id = format!("device-{round}");
@@ -36,7 +36,7 @@ async fn claim_storm_leaves_highest_epoch() {
             storm.spawn(async move { sim.claim(names[turn % 5], &id).await.epoch });
         }
         let highest = storm.join_all().await.into_iter().max().unwrap();
-        sim.settled().await;
+        sim.settle().await;
         let registrar = sim.nodes["a"].claims.engine.lock().view().registrar(&id).to_owned();
         let row = sim.row(&registrar, &id).unwrap();
         assert_eq!(sim.owners(&id), [(row.owner.as_str(), highest)], "round {round}");
@@ -47,12 +47,12 @@ async fn claim_storm_leaves_highest_epoch() {
 #[tokio::test(start_paused = true)]
 async fn slow_registrar_grants_higher_epoch() {
     let names = ["a", "b", "c"];
-    let mut sim = Sim::of(&["a", "b"]).await;
+    let mut sim = Sim::start(&["a", "b"]).await;
     sim.add("c", Duration::from_secs(30));
-    sim.all_see(&names);
-    let ahead = Epoch(wall() + 30_000_000);
-    let id = id_of(&names, "b", &names, "b");
-    let first = sim.claim_knowing("c", &id, ahead).await;
+    sim.set_views(&names);
+    let ahead = Epoch(wall_micros() + 30_000_000);
+    let id = find_id(&names, "b", &names, "b");
+    let first = sim.claim_with_epoch("c", &id, ahead).await;
     assert!(first.epoch > ahead);
     let second = sim.claim("a", &id).await;
     assert!(second.epoch > first.epoch);
@@ -60,37 +60,40 @@ async fn slow_registrar_grants_higher_epoch() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_grant_below_what_the_loser_holds_is_raised_above_it() {
+async fn grant_is_raised_above_losers_epoch() {
     let names = ["a", "b", "c"];
-    let sim = Sim::of(&names).await;
-    let id = id_of(&names, "b", &names, "b");
+    let sim = Sim::start(&names).await;
+    let id = find_id(&names, "b", &names, "b");
     sim.claim("c", &id).await;
     // c holds a higher epoch than the registrar's row.
-    let held = Epoch(wall() + 20_000_000);
+    let held = Epoch(wall_micros() + 20_000_000);
     sim.nodes["c"].sessions.0.lock().insert(Arc::from(id.as_str()), held);
     let grant = sim.claim("a", &id).await;
     assert!(grant.epoch > held);
     assert_eq!(sim.owners(&id), [("a", grant.epoch)]);
-    assert_eq!(sim.row("b", &id), Some(Found { owner: "a".to_owned(), epoch: grant.epoch, holder: Holder::default() }));
+    assert_eq!(
+        sim.row("b", &id),
+        Some(OwnerInfo { owner: "a".to_owned(), epoch: grant.epoch, holder: Holder::default() })
+    );
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_clock_a_year_ahead_is_refused_and_poisons_nobody() {
+async fn clock_a_year_ahead_is_refused() {
     let names = ["a", "b", "c"];
-    let mut sim = Sim::of(&["a", "b"]).await;
+    let mut sim = Sim::start(&["a", "b"]).await;
     sim.add("c", Duration::from_secs(365 * 86_400));
-    sim.all_see(&names);
-    let id = id_of(&names, "b", &names, "b");
+    sim.set_views(&names);
+    let id = find_id(&names, "b", &names, "b");
     sim.claim("c", &id).await;
-    sim.settled().await;
-    let limit = wall() + 61_000_000;
+    sim.settle().await;
+    let limit = wall_micros() + 61_000_000;
     for name in ["a", "b"] {
         assert!(sim.nodes[name].clock.high_water() < limit, "the clock of {name} was poisoned");
     }
     assert_eq!(sim.row("b", &id), None);
     assert_eq!(sim.timed_out(), 1, "c granted for itself, counted");
     // The same stamp in a request from a node with a correct clock.
-    let epoch = wall() + 365 * 86_400_000_000;
+    let epoch = wall_micros() + 365 * 86_400_000_000;
     let owned = vec![pb::Owned { client_id: id.clone(), epoch, holder: 0, clean_since: 0 }];
     for what in [
         request::What::Announce(pb::Announce { owned }),
@@ -102,7 +105,7 @@ async fn a_clock_a_year_ahead_is_refused_and_poisons_nobody() {
         }),
         request::What::Claim(pb::Claim { client_id: id.clone(), known: epoch, ..pb::Claim::default() }),
     ] {
-        let request = pb::Request { hlc: wall(), what: Some(what) };
+        let request = pb::Request { hlc: wall_micros(), what: Some(what) };
         sim.nodes["b"].claims.handle("a", request.encode_to_vec().into()).await;
         assert_eq!(sim.row("b", &id), None);
         assert!(sim.nodes["b"].clock.high_water() < limit);
@@ -112,12 +115,12 @@ async fn a_clock_a_year_ahead_is_refused_and_poisons_nobody() {
 #[tokio::test(start_paused = true)]
 async fn refusing_owner_is_asked_once() {
     let names = ["a", "b", "c"];
-    let mut sim = Sim::of(&["a", "b"]).await;
+    let mut sim = Sim::start(&["a", "b"]).await;
     sim.add("c", Duration::from_secs(86_400));
-    sim.all_see(&names);
-    sim.settled().await;
+    sim.set_views(&names);
+    sim.settle().await;
     for (claimant, registrar) in [("a", "c"), ("c", "a")] {
-        let (id, start) = (id_of(&names, registrar, &names, registrar), Instant::now());
+        let (id, start) = (find_id(&names, registrar, &names, registrar), Instant::now());
         sim.claim(claimant, &id).await;
         assert_eq!(start.elapsed(), Duration::ZERO, "`{claimant}` waited for `{registrar}`");
     }
@@ -125,76 +128,82 @@ async fn refusing_owner_is_asked_once() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_silent_registrar_is_done_without_counted_and_told_later() {
+async fn silent_registrar_is_bypassed_and_updated_later() {
     let names = ["a", "b", "c"];
-    let sim = Sim::of(&names).await;
-    let id = id_of(&names, "b", &names, "b");
+    let sim = Sim::start(&names).await;
+    let id = find_id(&names, "b", &names, "b");
     let known = sim.claim("a", &id).await.epoch;
-    sim.cut_off("b");
+    sim.isolate("b");
     let start = Instant::now();
-    let grant = sim.claim_knowing("a", &id, known).await;
+    let grant = sim.claim_with_epoch("a", &id, known).await;
     assert!(start.elapsed() <= TIMEOUT, "{:?}", start.elapsed());
     assert!(grant.epoch > known);
     assert_eq!(sim.timed_out(), 1);
-    sim.net.cut.lock().clear();
-    sim.settled().await;
-    assert_eq!(sim.row("b", &id), Some(Found { owner: "a".to_owned(), epoch: grant.epoch, holder: Holder::default() }));
+    sim.net.blocked.lock().clear();
+    sim.settle().await;
+    assert_eq!(
+        sim.row("b", &id),
+        Some(OwnerInfo { owner: "a".to_owned(), epoch: grant.epoch, holder: Holder::default() })
+    );
 }
 
 #[tokio::test(start_paused = true)]
-async fn late_node_waits_longer_for_a_registrar() {
+async fn overloaded_node_waits_longer_for_registrar() {
     let names = ["a", "b", "c"];
-    let sim = Sim::of(&names).await;
-    *sim.net.strain.lock() = 4 * TIMEOUT;
-    sim.cut_off("b");
+    let sim = Sim::start(&names).await;
+    *sim.net.grace.lock() = 4 * TIMEOUT;
+    sim.isolate("b");
     let start = Instant::now();
-    sim.claim("a", &id_of(&names, "b", &names, "b")).await;
+    sim.claim("a", &find_id(&names, "b", &names, "b")).await;
     assert!((4 * TIMEOUT..=5 * TIMEOUT).contains(&start.elapsed()), "{:?}", start.elapsed());
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_loser_that_was_out_of_reach_is_told_when_it_is_back() {
+async fn unreachable_loser_is_notified_on_return() {
     let names = ["a", "b", "c"];
-    let sim = Sim::of(&names).await;
-    let id = id_of(&names, "b", &names, "b");
+    let sim = Sim::start(&names).await;
+    let id = find_id(&names, "b", &names, "b");
     sim.claim("a", &id).await;
-    sim.cut_off("a");
+    sim.isolate("a");
     let start = Instant::now();
     let grant = sim.claim("c", &id).await;
     assert!(start.elapsed() <= TIMEOUT);
     assert_eq!(grant.previous.as_deref(), Some("a"));
     assert_eq!(sim.timed_out(), 0, "the grant is the registrar's");
     assert_eq!(sim.owners(&id).len(), 2);
-    sim.net.cut.lock().clear();
-    sim.settled().await;
+    sim.net.blocked.lock().clear();
+    sim.settle().await;
     assert_eq!(sim.owners(&id), [("c", grant.epoch)]);
 }
 
 #[tokio::test(start_paused = true)]
 async fn wrong_registrar_redirects_once() {
     let names = ["a", "b", "c"];
-    let sim = Sim::of(&names).await;
-    let id = id_of(&["a", "b"], "b", &names, "c");
+    let sim = Sim::start(&names).await;
+    let id = find_id(&["a", "b"], "b", &names, "c");
     sim.nodes["a"].claims.on_view(vec!["a".to_owned(), "b".to_owned()]);
     let grant = sim.claim("a", &id).await;
     assert_eq!(sim.timed_out(), 0);
-    assert_eq!(sim.row("c", &id), Some(Found { owner: "a".to_owned(), epoch: grant.epoch, holder: Holder::default() }));
+    assert_eq!(
+        sim.row("c", &id),
+        Some(OwnerInfo { owner: "a".to_owned(), epoch: grant.epoch, holder: Holder::default() })
+    );
     assert_eq!(sim.row("b", &id), None);
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_release_removes_the_row_at_no_earlier_epoch() {
+async fn release_with_older_epoch_keeps_row() {
     let names = ["a", "b", "c"];
-    let sim = Sim::of(&names).await;
+    let sim = Sim::start(&names).await;
     for registrar in names {
-        let id = id_of(&names, registrar, &names, registrar);
+        let id = find_id(&names, registrar, &names, registrar);
         let grant = sim.claim("a", &id).await;
         let client_id: Arc<str> = Arc::from(id.as_str());
         sim.nodes["a"].claims.release(&client_id, Epoch(grant.epoch.0 - 1));
-        sim.settled().await;
+        sim.settle().await;
         assert!(sim.row(registrar, &id).is_some(), "released at an epoch that is not its own");
         sim.nodes["a"].claims.release(&client_id, grant.epoch);
-        sim.settled().await;
+        sim.settle().await;
         assert_eq!(sim.row(registrar, &id), None);
     }
 }
@@ -202,37 +211,37 @@ async fn a_release_removes_the_row_at_no_earlier_epoch() {
 #[tokio::test(start_paused = true)]
 async fn session_end_is_reported_until_confirmed() {
     let names = ["a", "b", "c"];
-    let sim = Sim::of(&names).await;
+    let sim = Sim::start(&names).await;
     let ids: Vec<String> = (0..2_500).map(|n| format!("device-{n}")).collect();
     for id in &ids {
         sim.claim("a", id).await;
     }
-    sim.cut_off("b");
+    sim.isolate("b");
     for id in &ids {
-        sim.end("a", id);
+        sim.end_session("a", id);
     }
-    sim.settled().await;
+    sim.settle().await;
     assert!(sim.nodes["b"].claims.rows() > 0, "it cannot have heard");
     assert_eq!(sim.nodes["c"].claims.rows(), 0, "a silent registrar holds up no other");
-    sim.net.cut.lock().clear();
-    sim.settled().await;
+    sim.net.blocked.lock().clear();
+    sim.settle().await;
     assert_eq!(sim.nodes["b"].claims.rows(), 0);
     assert_eq!(sim.nodes["a"].counters.get(Metric::ClaimsLeft), 0);
 }
 
 #[tokio::test(start_paused = true)]
-async fn the_late_news_of_an_end_removes_no_newer_claim() {
+async fn late_release_keeps_newer_claim() {
     let names = ["a", "b", "c"];
-    let sim = Sim::of(&names).await;
-    let id = id_of(&names, "b", &names, "b");
+    let sim = Sim::start(&names).await;
+    let id = find_id(&names, "b", &names, "b");
     for next in ["a", "c"] {
         sim.claim("a", &id).await;
-        sim.cut_off("b");
-        sim.end("a", &id);
+        sim.isolate("b");
+        sim.end_session("a", &id);
         let grant = sim.claim(next, &id).await;
-        sim.net.cut.lock().clear();
-        sim.settled().await;
-        let row = Found { owner: next.to_owned(), epoch: grant.epoch, holder: Holder::default() };
+        sim.net.blocked.lock().clear();
+        sim.settle().await;
+        let row = OwnerInfo { owner: next.to_owned(), epoch: grant.epoch, holder: Holder::default() };
         assert_eq!(sim.row("b", &id), Some(row));
     }
 }
@@ -240,29 +249,29 @@ async fn the_late_news_of_an_end_removes_no_newer_claim() {
 #[tokio::test(start_paused = true)]
 async fn late_grant_leaves_no_row() {
     let names = ["a", "b", "c"];
-    let sim = Sim::of(&names).await;
-    let id = id_of(&names, "b", &names, "b");
-    sim.net.cut.lock().insert(("b".to_owned(), "a".to_owned()));
+    let sim = Sim::start(&names).await;
+    let id = find_id(&names, "b", &names, "b");
+    sim.net.blocked.lock().insert(("b".to_owned(), "a".to_owned()));
     sim.claim("a", &id).await;
     assert!(sim.row("b", &id).is_some(), "it has granted, and nobody knows by which epoch");
-    sim.end("a", &id);
-    sim.net.cut.lock().clear();
-    sim.settled().await;
+    sim.end_session("a", &id);
+    sim.net.blocked.lock().clear();
+    sim.settle().await;
     assert_eq!(sim.row("b", &id), None);
 }
 
 #[tokio::test(start_paused = true)]
-async fn ends_beyond_what_is_remembered_are_counted() {
-    let sim = Sim::of(&["a", "b"]).await;
-    for number in 0..MAX_NEWS + 3 {
+async fn dropped_releases_are_counted() {
+    let sim = Sim::start(&["a", "b"]).await;
+    for number in 0..MAX_EVENTS + 3 {
         sim.nodes["a"].claims.release(&Arc::from(number.to_string()), Epoch(1)); // nothing reads the events meanwhile
     }
     assert_eq!(sim.nodes["a"].counters.get(Metric::ClaimsLeft), 3);
 }
 
 #[tokio::test(start_paused = true)]
-async fn any_bytes_are_answered_and_change_nothing() {
-    let sim = Sim::of(&["a", "b"]).await;
+async fn garbage_requests_change_nothing() {
+    let sim = Sim::start(&["a", "b"]).await;
     let mut random = 1_u64;
     for length in 0..2_000 {
         let mut next = || {
@@ -281,27 +290,27 @@ async fn any_bytes_are_answered_and_change_nothing() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn trap_6_a_grant_is_above_what_only_the_claimant_knows() {
+async fn trap_6_grant_exceeds_claimants_known_epoch() {
     let names = ["a", "b"];
-    let sim = Sim::of(&names).await;
+    let sim = Sim::start(&names).await;
     for registrar in names {
-        let known = Epoch(wall() + 40_000_000);
-        let id = id_of(&names, registrar, &names, registrar);
-        assert!(sim.claim_knowing("a", &id, known).await.epoch > known, "granted by {registrar}");
+        let known = Epoch(wall_micros() + 40_000_000);
+        let id = find_id(&names, registrar, &names, registrar);
+        assert!(sim.claim_with_epoch("a", &id, known).await.epoch > known, "granted by {registrar}");
     }
 }
 
 #[tokio::test(start_paused = true)]
-async fn loser_to_an_ended_session_is_told() {
+async fn loser_is_notified_after_winner_ends() {
     let names = ["a", "b", "c"];
-    let sim = Sim::of(&names).await;
-    let id = id_of(&names, "c", &names, "c");
+    let sim = Sim::start(&names).await;
+    let id = find_id(&names, "c", &names, "c");
     sim.claim("b", &id).await;
-    sim.cut_off("c");
+    sim.isolate("c");
     sim.claim("a", &id).await;
-    sim.end("a", &id);
-    sim.net.cut.lock().clear();
-    sim.settled().await;
+    sim.end_session("a", &id);
+    sim.net.blocked.lock().clear();
+    sim.settle().await;
     assert_eq!(sim.owners(&id), []);
 }
 
@@ -309,8 +318,8 @@ async fn loser_to_an_ended_session_is_told() {
 async fn clean_start_ends_session_of_returning_node() {
     let names = ["a", "b", "c"];
     for registrar in names {
-        let mut sim = Sim::of(&names).await;
-        let id = id_of(&names, registrar, &names, registrar);
+        let mut sim = Sim::start(&names).await;
+        let id = find_id(&names, registrar, &names, registrar);
         let client_id: Arc<str> = Arc::from(&*id);
         let old = sim.claim("a", &id).await;
         sim.kill("a");
@@ -323,31 +332,31 @@ async fn clean_start_ends_session_of_returning_node() {
             session_expiry: 60,
             known: Epoch(0),
         };
-        sim.granted("b", clean).await.unwrap();
-        sim.all_see(&["b", "c"]);
-        sim.settled().await;
+        sim.claim_session("b", clean).await.unwrap();
+        sim.set_views(&["b", "c"]);
+        sim.settle().await;
         let latest = sim.claim("b", &id).await; // the client also reconnects, with its new session
         sim.add("a", Duration::ZERO);
         sim.nodes["a"].sessions.0.lock().insert(client_id.clone(), old.epoch);
-        sim.all_see(&names);
-        sim.settled().await;
+        sim.set_views(&names);
+        sim.settle().await;
         assert_eq!(sim.owners(&id), [("b", latest.epoch)], "the registrar is {registrar}");
         assert!(sim.nodes["a"].sessions.5.lock().contains(&client_id), "the registrar is {registrar}");
     }
 }
 
 #[tokio::test(start_paused = true)]
-async fn clean_start_ends_session_that_has_just_lost_to_a_later_one() {
+async fn clean_start_ends_recently_superseded_session() {
     let names = ["a", "b", "c"];
     for registrar in names {
-        let sim = Sim::of(&names).await;
-        let id = id_of(&names, registrar, &names, registrar);
+        let sim = Sim::start(&names).await;
+        let id = find_id(&names, registrar, &names, registrar);
         let client_id: Arc<str> = Arc::from(&*id);
         let old = sim.claim("a", &id).await;
-        sim.cut_off("a");
+        sim.isolate("a");
         sim.claim("b", &id).await;
-        sim.net.cut.lock().clear();
-        sim.settled().await;
+        sim.net.blocked.lock().clear();
+        sim.settle().await;
         assert_eq!(sim.owners(&id).len(), 1);
         sim.nodes["a"].sessions.0.lock().insert(client_id.clone(), old.epoch); // a worker keeps it for a fetch
         let clean = Claim {
@@ -359,66 +368,66 @@ async fn clean_start_ends_session_that_has_just_lost_to_a_later_one() {
             session_expiry: 0,
             known: Epoch(0),
         };
-        let latest = sim.granted("c", clean).await.unwrap();
+        let latest = sim.claim_session("c", clean).await.unwrap();
         assert_eq!(sim.owners(&id), [("c", latest.epoch)], "the registrar is {registrar}");
     }
 }
 
 #[tokio::test(start_paused = true)]
-async fn late_report_of_older_session_is_told() {
+async fn late_announced_older_session_is_ended() {
     let names = ["a", "b", "c"];
-    let sim = Sim::of(&names).await;
-    let id = id_of(&names, "c", &names, "c");
-    sim.cut_off("c");
+    let sim = Sim::start(&names).await;
+    let id = find_id(&names, "c", &names, "c");
+    sim.isolate("c");
     sim.claim("b", &id).await;
-    sim.net.cut.lock().clear();
+    sim.net.blocked.lock().clear();
     sim.claim("a", &id).await;
-    sim.end("a", &id);
-    sim.settled().await;
+    sim.end_session("a", &id);
+    sim.settle().await;
     assert_eq!(sim.owners(&id), []);
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_registrar_that_may_have_missed_a_claim_asks_who_has_the_id() {
+async fn registrar_queries_peers_after_missed_claims() {
     let names = ["a", "b", "c"];
-    let sim = Sim::of(&names).await;
-    let id = id_of(&names, "c", &names, "c");
+    let sim = Sim::start(&names).await;
+    let id = find_id(&names, "c", &names, "c");
     sim.claim("b", &id).await;
-    sim.cut_off("c");
+    sim.isolate("c");
     sim.claim("a", &id).await;
-    sim.net.cut.lock().clear();
-    sim.nodes["c"].claims.note_silence_of("a");
+    sim.net.blocked.lock().clear();
+    sim.nodes["c"].claims.record_silence_of("a");
     let grant = sim.claim("b", &id).await;
     assert_eq!(grant.previous.as_deref(), Some("a"), "whose session is the later one");
 }
 
 #[tokio::test(start_paused = true)]
-async fn claimant_searches_if_it_reaches_a_node_that_the_registrar_has_not_heard() {
+async fn claimant_searches_nodes_the_registrar_cannot_reach() {
     for (unlinked, previous) in [(None, "b"), (Some("a"), "d")] {
         let names = ["a", "b", "c", "d"];
-        let sim = Sim::of(&names).await;
-        let id = id_of(&names, "c", &names, "c");
+        let sim = Sim::start(&names).await;
+        let id = find_id(&names, "c", &names, "c");
         sim.claim("d", &id).await;
-        sim.net.cut.lock().insert(("c".to_owned(), "a".to_owned()));
-        sim.nodes["c"].claims.note_silence_of("a");
+        sim.net.blocked.lock().insert(("c".to_owned(), "a".to_owned()));
+        sim.nodes["c"].claims.record_silence_of("a");
         *sim.net.unlinked.lock() = unlinked;
         assert_eq!(sim.claim("b", &id).await.previous.as_deref(), Some(previous), "{unlinked:?}");
     }
 }
 
 #[tokio::test(start_paused = true)]
-async fn claimant_searches_if_a_node_without_a_link_may_have_decided_alone() {
+async fn claimant_searches_if_a_node_is_unlinked() {
     for (unlinked, previous) in [(None, None), (Some("b"), None), (Some("a"), Some("c"))] {
         let names = ["a", "b", "c"];
-        let sim = Sim::of(&names).await;
+        let sim = Sim::start(&names).await;
         *sim.net.unlinked.lock() = unlinked;
-        let grant = sim.claim("b", &id_of(&names, "c", &names, "c")).await;
+        let grant = sim.claim("b", &find_id(&names, "c", &names, "c")).await;
         assert_eq!(grant.previous.as_deref(), previous, "{unlinked:?}");
     }
 }
 
 #[tokio::test(start_paused = true)]
-async fn loser_is_told_although_the_request_runs_out_of_time() {
+async fn loser_is_notified_despite_request_timeout() {
     let later = |id: &str, epoch: Epoch| {
         let owned = vec![pb::Owned { client_id: id.to_owned(), epoch: epoch.0 + 1, ..pb::Owned::default() }];
         let claim = pb::Claim { client_id: id.to_owned(), patience_ms: 1_000, ..pb::Claim::default() };
@@ -426,15 +435,15 @@ async fn loser_is_told_although_the_request_runs_out_of_time() {
     };
     for kind in 0..2 {
         let names = ["a", "b", "c"];
-        let sim = Sim::of(&names).await;
-        let id = id_of(&names, "c", &names, "c");
+        let sim = Sim::start(&names).await;
+        let id = find_id(&names, "c", &names, "c");
         let what = later(&id, sim.claim("a", &id).await.epoch)[kind].clone();
         let registrar = &sim.nodes["c"].claims;
-        let mut answer = Box::pin(registrar.carry_out("b", what));
+        let mut answer = Box::pin(registrar.dispatch("b", what));
         let is_open = std::future::poll_fn(|context| Poll::Ready(answer.as_mut().poll(context).is_pending())).await;
-        assert!(is_open && registrar.engine.lock().found(&id).is_some_and(|row| row.owner == "b"), "{kind}");
+        assert!(is_open && registrar.engine.lock().owner_info(&id).is_some_and(|row| row.owner == "b"), "{kind}");
         drop(answer);
-        sim.settled().await;
+        sim.settle().await;
         assert_eq!(sim.owners(&id), [], "{kind}");
     }
 }
@@ -442,24 +451,24 @@ async fn loser_is_told_although_the_request_runs_out_of_time() {
 #[tokio::test(start_paused = true)]
 async fn only_nodes_that_may_have_the_id_are_asked() {
     let names = ["a", "b", "c", "d"];
-    let sim = Sim::of(&names).await;
+    let sim = Sim::start(&names).await;
     let registrar = &sim.nodes["d"];
     let searched = || registrar.counters.get(Metric::ClaimsSearched);
-    let (id, other) = (id_of(&names, "d", &["a", "b"], "a"), id_of(&names, "d", &["a", "b"], "b"));
+    let (id, other) = (find_id(&names, "d", &["a", "b"], "a"), find_id(&names, "d", &["a", "b"], "b"));
     sim.claim("a", &id).await;
     assert_eq!(searched(), 0, "all have announced their sessions");
-    registrar.claims.note_silence_of("b");
+    registrar.claims.record_silence_of("b");
     sim.claim("c", &id).await;
     assert_eq!(searched(), 1, "only b was silent");
-    sim.settled().await;
+    sim.settle().await;
     let claim = pb::Claim { client_id: id.clone(), ..pb::Claim::default() };
     let late = pb::Request { hlc: 0, what: Some(request::What::Claim(claim)) };
-    registrar.claims.note_late(late.encode_to_vec().into());
+    registrar.claims.record_late_request(late.encode_to_vec().into());
     sim.claim("a", &other).await;
     assert_eq!(searched(), 1, "no claim of this id was late");
     sim.claim("a", &id).await;
     assert_eq!(searched(), 4, "its claimant may have moved the session on");
-    sim.settled().await;
+    sim.settle().await;
     sim.claim("b", &id).await;
     assert_eq!(searched(), 4, "the claimant has announced it by now");
 }
@@ -467,8 +476,8 @@ async fn only_nodes_that_may_have_the_id_are_asked() {
 #[tokio::test(start_paused = true)]
 async fn late_decision_leaves_no_row() {
     let names = ["a", "b", "c"];
-    let sim = Sim::of(&names).await;
-    let id = id_of(&names, "b", &names, "b");
+    let sim = Sim::start(&names).await;
+    let id = find_id(&names, "b", &names, "b");
     let registrar = &sim.nodes["b"].claims;
     let claim = Claim {
         client_id: id.as_str().into(),
@@ -481,8 +490,8 @@ async fn late_decision_leaves_no_row() {
     };
     let granted = registrar.grant("a", &claim, Duration::ZERO).await;
     assert_eq!((granted, sim.row("b", &id)), (Err(Refusal::Silent), None), "it had nobody to ask");
-    sim.cut_off("c");
-    registrar.note_silence_of("c"); // the lookup at that node uses up the timeout
+    sim.isolate("c");
+    registrar.record_silence_of("c"); // the lookup at that node uses up the timeout
     let granted = registrar.grant("a", &claim, Duration::from_micros(1)).await;
     assert_eq!((granted, sim.row("b", &id)), (Err(Refusal::Silent), None));
 }

@@ -5,12 +5,12 @@ const NAMES: [&str; 3] = ["a", "b", "c"];
 
 /// One id for each registrar.
 fn ids() -> Vec<String> {
-    NAMES.iter().map(|registrar| id_of(&NAMES, registrar, &NAMES, registrar)).collect()
+    NAMES.iter().map(|registrar| find_id(&NAMES, registrar, &NAMES, registrar)).collect()
 }
 
 #[tokio::test(start_paused = true)]
 async fn held_id_is_refused_by_every_registrar() {
-    let sim = Sim::of(&NAMES).await;
+    let sim = Sim::start(&NAMES).await;
     for id in ids() {
         let first = sim.claim_for("a", &id, "ann").await.unwrap();
         for name in ["b", "c"] {
@@ -26,34 +26,34 @@ async fn held_id_is_refused_by_every_registrar() {
 
 #[tokio::test(start_paused = true)]
 async fn released_id_is_free_at_once() {
-    let sim = Sim::of(&NAMES).await;
+    let sim = Sim::start(&NAMES).await;
     for id in ids() {
         sim.claim_for("a", &id, "ann").await.unwrap();
         // The release is lost, so the registrar keeps its row.
         sim.nodes["a"].sessions.0.lock().clear();
         let grant = sim.claim_for("b", &id, "bob").await.unwrap();
         assert_eq!(sim.owners(&id), [("b", grant.epoch)]);
-        sim.end("b", &id);
-        sim.settled().await;
+        sim.end_session("b", &id);
+        sim.settle().await;
         sim.claim_for("c", &id, "cid").await.unwrap();
     }
 }
 
 #[tokio::test(start_paused = true)]
-async fn dead_owner_frees_id_silent_one_does_not() {
-    let mut sim = Sim::of(&NAMES).await;
+async fn id_is_freed_only_when_owner_is_down() {
+    let mut sim = Sim::start(&NAMES).await;
     for id in ids() {
         sim.claim_for("c", &id, "ann").await.unwrap();
     }
-    sim.cut_off("c");
+    sim.isolate("c");
     for id in ids() {
         let refused = sim.claim_for("a", &id, "bob").await.unwrap_err();
-        let by_c = id == id_of(&NAMES, "c", &NAMES, "c");
+        let by_c = id == find_id(&NAMES, "c", &NAMES, "c");
         assert_eq!(refused, if by_c { Refusal::Silent } else { Refusal::Held }, "c is silent, and not down yet");
     }
     sim.kill("c");
-    sim.all_see(&["a", "b"]);
-    sim.settled().await;
+    sim.set_views(&["a", "b"]);
+    sim.settle().await;
     for id in ids() {
         let grant = sim.claim_for("a", &id, "bob").await.unwrap();
         assert_eq!(sim.owners(&id), [("a", grant.epoch)]);
@@ -63,23 +63,23 @@ async fn dead_owner_frees_id_silent_one_does_not() {
 #[tokio::test(start_paused = true)]
 async fn new_registrar_learns_holders_first() {
     for is_told in [true, false] {
-        let mut sim = Sim::of(&NAMES).await;
-        let id = id_of(&NAMES, "b", &NAMES, "b");
+        let mut sim = Sim::start(&NAMES).await;
+        let id = find_id(&NAMES, "b", &NAMES, "b");
         sim.claim_for("a", &id, "ann").await.unwrap();
         sim.kill("b");
         sim.add("b", Duration::ZERO);
         sim.nodes["b"].claims.on_view(NAMES.map(str::to_owned).to_vec());
         if is_told {
-            sim.settled().await;
+            sim.settle().await;
         }
         assert_eq!(sim.claim_for("c", &id, "bob").await, Err(Refusal::Held), "told: {is_told}");
     }
 }
 
 #[tokio::test(start_paused = true)]
-async fn holder_storm_leaves_one() {
+async fn concurrent_holders_get_one_grant() {
     let names = ["a", "b", "c", "d", "e"];
-    let sim = Arc::new(Sim::of(&names).await);
+    let sim = Arc::new(Sim::start(&names).await);
     for round in 0..30 {
         *sim.net.jitter.lock() = round;
         let id = format!("\0topic-{round}");
@@ -89,7 +89,7 @@ async fn holder_storm_leaves_one() {
             storm.spawn(async move { sim.claim_for(name, &id, name).await.ok() });
         }
         let granted: Vec<_> = storm.join_all().await.into_iter().flatten().collect();
-        sim.settled().await;
+        sim.settle().await;
         assert_eq!((granted.len(), sim.owners(&id).len()), (1, 1), "round {round}");
     }
     assert_eq!(sim.timed_out(), 0);
@@ -97,53 +97,53 @@ async fn holder_storm_leaves_one() {
 
 #[tokio::test(start_paused = true)]
 async fn higher_epoch_wins_after_partition() {
-    let sim = Sim::of(&NAMES).await;
-    let id = id_of(&NAMES, "b", &NAMES, "b");
-    sim.cut_off("c");
+    let sim = Sim::start(&NAMES).await;
+    let id = find_id(&NAMES, "b", &NAMES, "b");
+    sim.isolate("c");
     sim.nodes["c"].claims.on_view(vec!["c".to_owned()]);
     for name in ["a", "b"] {
         sim.nodes[name].claims.on_view(vec!["a".to_owned(), "b".to_owned()]);
     }
-    sim.settled().await;
+    sim.settle().await;
     sim.claim_for("a", &id, "ann").await.unwrap();
     let later = sim.claim_for("c", &id, "bob").await.unwrap();
     assert_eq!(sim.owners(&id).len(), 2, "each side knows of its own only");
-    sim.net.cut.lock().clear();
-    sim.all_see(&NAMES);
-    sim.settled().await;
+    sim.net.blocked.lock().clear();
+    sim.set_views(&NAMES);
+    sim.settle().await;
     assert_eq!(sim.owners(&id), [("c", later.epoch)]);
     assert_eq!(sim.claim_for("a", &id, "ann").await, Err(Refusal::Held));
 }
 
 #[tokio::test(start_paused = true)]
 async fn adoption_spares_returned_client() {
-    let mut sim = Sim::of(&NAMES).await;
+    let mut sim = Sim::start(&NAMES).await;
     let mut before = Vec::new();
     for id in ids() {
         before.push((id.clone(), sim.claim_as("c", &id, Holder::default(), Epoch(0)).await.unwrap().epoch));
     }
     sim.kill("c");
-    sim.all_see(&["a", "b"]);
-    sim.settled().await;
+    sim.set_views(&["a", "b"]);
+    sim.settle().await;
     for (id, known) in before {
         let came = sim.claim_as("a", &id, Holder::default(), Epoch(0)).await.unwrap();
         assert_eq!(sim.claim_orphan("b", &id, known).await, Err(Refusal::Held), "its client is on a by now");
         assert_eq!(sim.owners(&id), [("a", came.epoch)], "and stays there");
-        sim.end("a", &id);
+        sim.end_session("a", &id);
         assert!(sim.claim_orphan("b", &id, known).await.is_ok(), "whatever the registrar has heard, nobody has it");
     }
 }
 
 #[tokio::test(start_paused = true)]
 async fn adoption_spares_connecting_client() {
-    let mut sim = Sim::of(&NAMES).await;
+    let mut sim = Sim::start(&NAMES).await;
     let mut before = Vec::new();
     for id in ids() {
         before.push((id.clone(), sim.claim_as("c", &id, Holder::default(), Epoch(0)).await.unwrap().epoch));
     }
     sim.kill("c");
-    sim.all_see(&["a", "b"]);
-    sim.settled().await;
+    sim.set_views(&["a", "b"]);
+    sim.settle().await;
     for (id, known) in before {
         // The registrar c could not be asked. So a has decided alone, and its session does not exist yet.
         let client_id: Arc<str> = id.as_str().into();

@@ -4,8 +4,8 @@ use super::*;
 #[tokio::test(start_paused = true)]
 async fn trap_5_registrar_death_loses_no_session() {
     let (names, rest) = (["a", "b", "c", "d"], ["a", "c", "d"]);
-    let mut sim = Sim::of(&names).await;
-    let id = id_of(&names, "b", &rest, "c");
+    let mut sim = Sim::start(&names).await;
+    let id = find_id(&names, "b", &rest, "c");
     let first = sim.claim("a", &id).await;
     sim.kill("b");
     // c and d know that b is dead. The owner a does not know it yet, so it announces nothing.
@@ -19,16 +19,16 @@ async fn trap_5_registrar_death_loses_no_session() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_owner_that_is_too_busy_to_say_so_is_named_to_the_claimant() {
+async fn unresponsive_owner_is_named_to_claimant() {
     let (names, rest) = (["a", "b", "c", "d"], ["a", "c", "d"]);
-    let mut sim = Sim::of(&names).await;
-    let id = id_of(&names, "b", &rest, "c");
+    let mut sim = Sim::start(&names).await;
+    let id = find_id(&names, "b", &rest, "c");
     let first = sim.claim("a", &id).await;
     sim.kill("b");
     for name in ["c", "d"] {
         sim.nodes[name].claims.on_view(rest.iter().map(ToString::to_string).collect());
     }
-    sim.net.cut.lock().insert(("c".to_owned(), "a".to_owned()));
+    sim.net.blocked.lock().insert(("c".to_owned(), "a".to_owned()));
     let second = sim.claim("d", &id).await;
     assert_eq!(second.previous.as_deref(), Some("a"), "the claimant may reach it, or has more patience");
     assert!(second.epoch > first.epoch);
@@ -41,27 +41,30 @@ async fn an_owner_that_is_too_busy_to_say_so_is_named_to_the_claimant() {
 #[tokio::test(start_paused = true)]
 async fn owners_announce_the_ids_of_a_registrar_that_died() {
     let (names, rest) = (["a", "b", "c"], ["a", "c"]);
-    let mut sim = Sim::of(&names).await;
-    let id = id_of(&names, "b", &rest, "c");
+    let mut sim = Sim::start(&names).await;
+    let id = find_id(&names, "b", &rest, "c");
     let first = sim.claim("a", &id).await;
     sim.kill("b");
-    sim.all_see(&rest);
-    sim.settled().await;
-    assert_eq!(sim.row("c", &id), Some(Found { owner: "a".to_owned(), epoch: first.epoch, holder: Holder::default() }));
+    sim.set_views(&rest);
+    sim.settle().await;
+    assert_eq!(
+        sim.row("c", &id),
+        Some(OwnerInfo { owner: "a".to_owned(), epoch: first.epoch, holder: Holder::default() })
+    );
     assert!(sim.is_complete());
 }
 
 #[tokio::test(start_paused = true)]
 async fn peers_share_passes_over_the_sessions() {
     let names = ["a", "b", "c", "d", "e", "f", "g", "h", "i", "j"];
-    let mut sim = Sim::of(&names).await;
+    let mut sim = Sim::start(&names).await;
     for n in 0..3_000 {
         sim.claim("a", &format!("device-{n}")).await;
     }
     sim.nodes["a"].sessions.6.store(0, Ordering::Relaxed);
     sim.kill("j");
-    sim.all_see(&names[..9]);
-    sim.settled().await;
+    sim.set_views(&names[..9]);
+    sim.settle().await;
     let view = sim.nodes["a"].claims.engine.lock().view();
     for id in (0..3_000).map(|n| format!("device-{n}")) {
         let registrar = view.registrar(&id);
@@ -73,15 +76,15 @@ async fn peers_share_passes_over_the_sessions() {
 
 #[tokio::test(start_paused = true)]
 async fn joiner_takes_over_rows_in_pages() {
-    let mut sim = Sim::of(&["a", "b"]).await;
+    let mut sim = Sim::start(&["a", "b"]).await;
     for n in 0..5_000 {
         sim.claim(if n % 2 == 0 { "a" } else { "b" }, &format!("device-{n}")).await;
     }
     assert_eq!(sim.nodes["a"].claims.rows() + sim.nodes["b"].claims.rows(), 5_000);
     sim.net.pages.lock().clear();
     sim.add("c", Duration::ZERO);
-    sim.all_see(&["a", "b", "c"]);
-    sim.settled().await;
+    sim.set_views(&["a", "b", "c"]);
+    sim.settle().await;
     assert!(sim.is_complete());
     let rows: Vec<_> = sim.nodes.values().map(|node| node.claims.rows()).collect();
     assert_eq!(rows.iter().sum::<usize>(), 5_000, "{rows:?}");
@@ -94,10 +97,10 @@ async fn joiner_takes_over_rows_in_pages() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_registrar_that_starts_anew_unnoticed_gets_everything_again() {
+async fn restarted_registrar_gets_full_announcements() {
     let names = ["a", "b", "c"];
-    let mut sim = Sim::of(&names).await;
-    let id = id_of(&names, "b", &names, "b");
+    let mut sim = Sim::start(&names).await;
+    let id = find_id(&names, "b", &names, "b");
     let first = sim.claim("a", &id).await;
     sim.kill("b");
     sim.add("b", Duration::ZERO);
@@ -105,7 +108,7 @@ async fn a_registrar_that_starts_anew_unnoticed_gets_everything_again() {
     assert!(!sim.nodes["b"].claims.engine.lock().is_complete());
     let second = sim.claim("c", &id).await;
     assert_eq!(second.previous.as_deref(), Some("a"), "found by asking");
-    sim.settled().await;
+    sim.settle().await;
     assert!(sim.is_complete());
     assert!(second.epoch > first.epoch);
     assert_eq!(sim.owners(&id), [("c", second.epoch)]);
@@ -114,17 +117,17 @@ async fn a_registrar_that_starts_anew_unnoticed_gets_everything_again() {
 #[tokio::test(start_paused = true)]
 async fn trap_10_higher_epoch_wins_after_heal() {
     let names = ["a", "b", "c"];
-    let sim = Sim::of(&names).await;
-    let id = id_of(&names, "b", &["a", "b"], "b");
-    sim.cut_off("c");
-    sim.all_see(&["a", "b"]);
+    let sim = Sim::start(&names).await;
+    let id = find_id(&names, "b", &["a", "b"], "b");
+    sim.isolate("c");
+    sim.set_views(&["a", "b"]);
     sim.nodes["c"].claims.on_view(vec!["c".to_owned()]);
     sim.claim("a", &id).await;
     let higher = sim.claim("c", &id).await;
     assert_eq!(sim.owners(&id).len(), 2);
-    sim.net.cut.lock().clear();
-    sim.all_see(&names);
-    sim.settled().await;
+    sim.net.blocked.lock().clear();
+    sim.set_views(&names);
+    sim.settle().await;
     assert_eq!(sim.owners(&id), [("c", higher.epoch)]);
     assert!(sim.is_complete());
 }
@@ -132,21 +135,21 @@ async fn trap_10_higher_epoch_wins_after_heal() {
 #[tokio::test(start_paused = true)]
 async fn returned_owner_learns_its_losses() {
     let names = ["a", "b", "c", "d"];
-    let sim = Sim::of(&names).await;
+    let sim = Sim::start(&names).await;
     // b is the registrar in every view.
-    let id = id_of(&names, "b", &["a", "b", "c"], "b");
+    let id = find_id(&names, "b", &["a", "b", "c"], "b");
     sim.claim("a", &id).await;
-    sim.cut_off("a");
+    sim.isolate("a");
     for name in ["b", "c", "d"] {
         sim.nodes[name].claims.on_view(vec!["b".to_owned(), "c".to_owned(), "d".to_owned()]);
     }
     let later = sim.claim("c", &id).await;
     // a has lost only d from its view, and sees d again after the others see a.
     sim.nodes["a"].claims.on_view(vec!["a".to_owned(), "b".to_owned(), "c".to_owned()]);
-    sim.net.cut.lock().clear();
+    sim.net.blocked.lock().clear();
     for name in ["b", "c", "d", "a"] {
         sim.nodes[name].claims.on_view(names.iter().map(ToString::to_string).collect());
-        sim.settled().await;
+        sim.settle().await;
     }
     assert_eq!(sim.owners(&id), [("c", later.epoch)]);
     assert!(sim.is_complete());
@@ -155,15 +158,15 @@ async fn returned_owner_learns_its_losses() {
 #[tokio::test(start_paused = true)]
 async fn silent_owner_learns_its_losses() {
     let names = ["a", "b", "c"];
-    let sim = Sim::of(&names).await;
-    let id = id_of(&names, "b", &names, "b");
+    let sim = Sim::start(&names).await;
+    let id = find_id(&names, "b", &names, "b");
     sim.claim("a", &id).await;
-    sim.cut_off("a");
+    sim.isolate("a");
     let later = sim.claim("c", &id).await;
     tokio::time::sleep(Duration::from_secs(60)).await;
     assert_eq!(sim.owners(&id).len(), 2, "it was not told yet");
-    sim.net.cut.lock().clear();
-    sim.settled().await;
+    sim.net.blocked.lock().clear();
+    sim.settle().await;
     assert_eq!(sim.owners(&id), [("c", later.epoch)]);
     assert!(sim.is_complete());
 }
@@ -171,14 +174,14 @@ async fn silent_owner_learns_its_losses() {
 #[tokio::test(start_paused = true)]
 async fn session_moves_without_the_registrar() {
     let names = ["a", "b", "c"];
-    let sim = Sim::of(&names).await;
-    let id = id_of(&names, "c", &["a", "b"], "b");
+    let sim = Sim::start(&names).await;
+    let id = find_id(&names, "c", &["a", "b"], "b");
     sim.claim("a", &id).await;
     for (one, other) in [("a", "c"), ("c", "a")] {
-        sim.net.cut.lock().insert((one.to_owned(), other.to_owned()));
+        sim.net.blocked.lock().insert((one.to_owned(), other.to_owned()));
         sim.nodes[one].claims.on_view(names.iter().filter(|name| **name != other).map(ToString::to_string).collect());
     }
-    sim.settled().await;
+    sim.settle().await;
     let grant = sim.claim("b", &id).await;
     assert_eq!((grant.previous.as_deref(), sim.timed_out()), (Some("a"), 0));
 }
@@ -187,35 +190,35 @@ async fn session_moves_without_the_registrar() {
 async fn isolated_node_learns_of_ended_session() {
     let names = ["a", "b", "c"];
     for registrar in names {
-        let sim = Sim::of(&names).await;
-        let id = id_of(&names, registrar, &["b", "c"], if registrar == "b" { "b" } else { "c" });
+        let sim = Sim::start(&names).await;
+        let id = find_id(&names, registrar, &["b", "c"], if registrar == "b" { "b" } else { "c" });
         sim.claim("a", &id).await;
-        sim.cut_off("a");
+        sim.isolate("a");
         sim.nodes["a"].claims.on_view(vec!["a".to_owned()]);
         for name in ["b", "c"] {
             sim.nodes[name].claims.on_view(vec!["b".to_owned(), "c".to_owned()]);
         }
-        sim.settled().await;
+        sim.settle().await;
         sim.claim("c", &id).await;
-        sim.end("c", &id);
-        sim.settled().await;
-        sim.net.cut.lock().clear();
-        sim.all_see(&names);
-        sim.settled().await;
+        sim.end_session("c", &id);
+        sim.settle().await;
+        sim.net.blocked.lock().clear();
+        sim.set_views(&names);
+        sim.settle().await;
         assert_eq!(sim.owners(&id), [], "registrar {registrar}");
     }
 }
 
 /// The node that claimed the session cannot be asked, but may be serving its client.
 #[tokio::test(start_paused = true)]
-async fn a_session_is_not_taken_back_during_a_cut() {
-    let sim = Sim::of(&["a", "b", "c"]).await;
+async fn session_is_not_reclaimed_during_partition() {
+    let sim = Sim::start(&["a", "b", "c"]).await;
     let epoch = sim.claim("a", "panel").await.epoch;
     let has_later = async || sim.nodes["a"].claims.clone().has_later_session("panel".into(), epoch).await;
     assert_eq!(has_later().await, Some(false));
     sim.claim("b", "panel").await;
     assert_eq!(has_later().await, Some(true));
-    sim.cut_off("b");
+    sim.isolate("b");
     sim.nodes["a"].claims.on_view(vec!["a".into(), "c".into()]);
     assert_eq!(has_later().await, None);
 }
@@ -223,19 +226,19 @@ async fn a_session_is_not_taken_back_during_a_cut() {
 #[tokio::test(start_paused = true)]
 async fn busy_node_repeats_announcements_in_shared_passes() {
     for (strain, expected) in [(0, 4), (5, 2)] {
-        let sim = Sim::of(&["a", "b", "c", "d", "e"]).await;
+        let sim = Sim::start(&["a", "b", "c", "d", "e"]).await;
         let a = &sim.nodes["a"];
         a.sessions.0.lock().extend((0..1_500).map(|number| (format!("device-{number}").into(), Epoch(1))));
-        *sim.net.strain.lock() = Duration::from_secs(strain);
+        *sim.net.grace.lock() = Duration::from_secs(strain);
         let before = a.sessions.6.load(Ordering::Relaxed);
         for peer in ["b", "c", "d", "e"] {
-            assert!(a.claims.engine.lock().distrust(peer));
+            assert!(a.claims.engine.lock().reset_announced(peer));
             a.claims.spawn_announcer(peer.to_owned(), Duration::ZERO);
             tokio::time::sleep(Duration::from_secs(1)).await;
         }
-        sim.settled().await;
+        sim.settle().await;
         assert_eq!(a.sessions.6.load(Ordering::Relaxed) - before, expected, "passes");
-        assert!(a.claims.engine.lock().is_known());
+        assert!(a.claims.engine.lock().is_announced());
     }
 }
 
@@ -243,25 +246,25 @@ async fn busy_node_repeats_announcements_in_shared_passes() {
 #[tokio::test(start_paused = true)]
 async fn registrar_without_a_majority_grants_no_persistent_session() {
     let names = ["a", "b", "c"];
-    let sim = Sim::of(&names).await;
+    let sim = Sim::start(&names).await;
     let pin = |name: &str| sim.nodes[name].claims.pin(names.map(str::to_owned).into(), 1, false);
     names.into_iter().for_each(pin);
-    sim.settled().await;
-    let id = id_of(&names, "b", &names, "b");
+    sim.settle().await;
+    let id = find_id(&names, "b", &names, "b");
     sim.claim_for("a", &id, "ann").await.unwrap();
     sim.nodes["b"].claims.on_view(vec!["b".to_owned()]);
     sim.nodes["b"].claims.unpin();
     assert_eq!(sim.claim_for("c", &id, "ann").await, Err(Refusal::Silent));
     pin("b");
-    sim.settled().await;
+    sim.settle().await;
     assert_eq!(sim.claim_for("c", &id, "ann").await.unwrap().previous.as_deref(), Some("a"));
 }
 
 #[tokio::test(start_paused = true)]
-async fn row_of_a_former_member_is_no_proof_that_there_is_no_session() {
+async fn row_of_former_member_starts_a_search() {
     let (names, rest) = (["a", "b", "c"], ["b", "c"]);
-    let sim = Sim::of(&names).await;
-    let id = id_of(&names, "b", &rest, "b");
+    let sim = Sim::start(&names).await;
+    let id = find_id(&names, "b", &rest, "b");
     sim.claim("a", &id).await;
     for name in rest {
         sim.nodes[name].claims.pin(rest.map(str::to_owned).into(), 1, false);
@@ -272,10 +275,10 @@ async fn row_of_a_former_member_is_no_proof_that_there_is_no_session() {
 #[tokio::test(start_paused = true)]
 #[expect(deprecated)]
 async fn deprecated_is_any_adopted_asks_all_live_nodes() {
-    let mut sim = Sim::of(&["a", "b", "c", "d"]).await;
+    let mut sim = Sim::start(&["a", "b", "c", "d"]).await;
     sim.kill("b");
-    sim.all_see(&["a", "c", "d"]);
-    sim.settled().await;
+    sim.set_views(&["a", "c", "d"]);
+    sim.settle().await;
     let (a, d) = (&sim.nodes["a"].claims, &sim.nodes["d"].claims);
     assert!(!a.is_any_adopted("b").await);
     d.set_adopted("b");

@@ -4,7 +4,7 @@
 mod grants;
 mod history;
 mod holders;
-mod long;
+mod large_requests;
 mod membership;
 mod storm;
 mod wills;
@@ -14,13 +14,13 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use brokerd_base::metrics::Metrics;
-use brokerd_base::registry::{Fetched, MovingPage, OwnedPage, Reception, WillPage};
+use brokerd_base::registry::{Fetched, MovingPage, OwnedPage, RelayResult, WillPage};
 use prost::Message;
 use tokio::time::Instant;
 
 use super::*;
-use crate::links::asks::IN_FLIGHT;
 use crate::links::frames::MAX_BODY;
+use crate::links::requests::MAX_IN_FLIGHT;
 
 const TIMEOUT: Duration = Duration::from_millis(500);
 
@@ -40,7 +40,7 @@ struct Sessions(
 /// The wills of local sessions, and the clients whose wills this node has sent for other nodes.
 #[derive(Default)]
 struct Wills {
-    own: Mutex<BTreeMap<Arc<str>, LastWill>>,
+    local: Mutex<BTreeMap<Arc<str>, LastWill>>,
     sent: Mutex<Vec<Arc<str>>>,
 }
 
@@ -50,7 +50,7 @@ impl Sessions {
     }
 }
 
-impl Owners for Sessions {
+impl LocalSessions for Sessions {
     fn superseded(&self, client_id: &Arc<str>, loss: Loss) -> Boxed<'_, ()> {
         let lost = self.0.lock().extract_if(.., |id, held| id == client_id && *held < loss.epoch).next();
         self.5.lock().extend(lost.filter(|_| loss.is_clean).map(|(id, _)| id));
@@ -77,7 +77,7 @@ impl Owners for Sessions {
     }
     fn wills(&self, cursor: u64, _: usize) -> Boxed<'_, WillPage> {
         let wills: Vec<_> =
-            self.2.own.lock().values().skip(usize::try_from(cursor).unwrap()).take(1).cloned().collect();
+            self.2.local.lock().values().skip(usize::try_from(cursor).unwrap()).take(1).cloned().collect();
         let next = wills.first().map(|_| cursor + 1);
         Box::pin(std::future::ready((wills, next)))
     }
@@ -93,12 +93,12 @@ impl Owners for Sessions {
         let is_arriving = is_later && self.3.lock().contains(client_id);
         Box::pin(std::future::ready((!is_arriving).then_some(is_later)))
     }
-    fn relayed(&self, relayed: Relayed) -> Boxed<'_, Reception> {
+    fn relayed(&self, relayed: Relayed) -> Boxed<'_, RelayResult> {
         let is_here = self.0.lock().contains_key(&relayed.client_id);
         if is_here {
             self.4.lock().extend(relayed.entries);
         }
-        Box::pin(std::future::ready(if is_here { Reception::Kept } else { Reception::NotHere }))
+        Box::pin(std::future::ready(if is_here { RelayResult::Kept } else { RelayResult::NotHere }))
     }
     fn fetched(&self, fetch: Fetch) -> Boxed<'_, Fetched> {
         let epoch = self.0.lock().get(&fetch.client_id).copied();
@@ -115,29 +115,29 @@ impl Owners for Sessions {
 struct Net {
     nodes: Mutex<BTreeMap<String, Arc<Claims>>>,
     /// Directions in which messages are lost.
-    cut: Mutex<HashSet<(String, String)>>,
+    blocked: Mutex<HashSet<(String, String)>>,
     /// State of the random delays. 0 disables them.
     jitter: Mutex<u64>,
     /// Sizes of the announced pages, with their receivers.
     pages: Mutex<Vec<(String, usize)>>,
-    too_long: AtomicUsize,
+    oversized: AtomicUsize,
     /// The number of lookups that were sent.
     lookups: AtomicUsize,
-    strain: Mutex<Duration>,
+    grace: Mutex<Duration>,
     /// A node whose links are known to be closed.
     unlinked: Mutex<Option<&'static str>>,
     /// The reference count of each entry tracks the open requests in that direction.
     open: Mutex<BTreeMap<(String, String), Arc<()>>>,
-    most_open: AtomicUsize,
+    max_open: AtomicUsize,
     /// How long a queue to a peer takes to drain, and how often a node has waited for that.
     drain: Mutex<Duration>,
     drains: AtomicUsize,
 }
 
 impl Net {
-    fn takes(&self, body: &Bytes) -> bool {
+    fn check_size(&self, body: &Bytes) -> bool {
         let fits = body.len() <= MAX_BODY;
-        self.too_long.fetch_add(usize::from(!fits), Ordering::Relaxed);
+        self.oversized.fetch_add(usize::from(!fits), Ordering::Relaxed);
         fits
     }
 
@@ -168,7 +168,7 @@ struct Links {
 
 impl Peers for Links {
     fn strain(&self) -> Duration {
-        *self.net.strain.lock()
+        *self.net.grace.lock()
     }
 
     fn is_linked(&self, node: &str) -> bool {
@@ -181,16 +181,16 @@ impl Peers for Links {
     }
 
     fn may_return(&self) -> bool {
-        self.net.cut.lock().iter().any(|(from, _)| *from == self.from)
+        self.net.blocked.lock().iter().any(|(from, _)| *from == self.from)
     }
 
     fn request(&self, node: &str, body: Bytes, deadline: Duration) -> Boxed<'_, Result<Bytes, AskError>> {
         let to = node.to_owned();
         Box::pin(async move {
             let open = self.net.open.lock().entry((self.from.clone(), to.clone())).or_default().clone();
-            self.net.most_open.fetch_max(Arc::strong_count(&open) - 1, Ordering::Relaxed);
+            self.net.max_open.fetch_max(Arc::strong_count(&open) - 1, Ordering::Relaxed);
             self.net.delay().await;
-            if !self.net.takes(&body) {
+            if !self.net.check_size(&body) {
                 return Err(AskError::TooLong(to));
             }
             match pb::Request::decode(body.clone()).ok().and_then(|request| request.what) {
@@ -199,7 +199,7 @@ impl Peers for Links {
                 _ => {}
             }
             let target = self.net.nodes.lock().get(&to).cloned();
-            let is_cut = |a: &str, b: &str| self.net.cut.lock().contains(&(a.to_owned(), b.to_owned()));
+            let is_cut = |a: &str, b: &str| self.net.blocked.lock().contains(&(a.to_owned(), b.to_owned()));
             let answer = match target {
                 Some(target) if !is_cut(&self.from, &to) => {
                     timeout(deadline, target.handle(&self.from, body)).await.ok()
@@ -207,7 +207,7 @@ impl Peers for Links {
                 _ => None,
             };
             self.net.delay().await;
-            match answer.filter(|answer| !is_cut(&to, &self.from) && self.net.takes(answer)) {
+            match answer.filter(|answer| !is_cut(&to, &self.from) && self.net.check_size(answer)) {
                 Some(answer) => Ok(answer),
                 None => {
                     tokio::time::sleep(deadline).await;
@@ -231,19 +231,19 @@ struct Sim {
 }
 
 impl Sim {
-    async fn of(names: &[&'static str]) -> Self {
+    async fn start(names: &[&'static str]) -> Self {
         let mut sim = Self { net: Arc::default(), nodes: BTreeMap::new() };
         for name in names {
             sim.add(name, Duration::ZERO);
         }
-        sim.all_see(names);
-        sim.settled().await;
+        sim.set_views(names);
+        sim.settle().await;
         sim
     }
 
     /// Adds a node whose clock has received a stamp that is `ahead` of the wall clock.
     fn add(&mut self, name: &'static str, ahead: Duration) {
-        let high_water = if ahead.is_zero() { 0 } else { wall() + u64::try_from(ahead.as_micros()).unwrap() };
+        let high_water = if ahead.is_zero() { 0 } else { wall_micros() + u64::try_from(ahead.as_micros()).unwrap() };
         // Otherwise the node would notice that its clock is ahead, because all nodes share one wall clock here.
         let skew = if ahead.is_zero() { Duration::from_secs(60) } else { Duration::MAX / 4 };
         let clock = Arc::new(Clock::new(high_water, skew));
@@ -269,26 +269,26 @@ impl Sim {
         self.nodes.remove(name);
     }
 
-    fn all_see(&self, names: &[&str]) {
+    fn set_views(&self, names: &[&str]) {
         for node in self.nodes.values() {
             node.claims.on_view(names.iter().map(ToString::to_string).collect());
         }
     }
 
-    fn cut_off(&self, name: &str) {
+    fn isolate(&self, name: &str) {
         for other in self.nodes.keys().filter(|other| **other != name) {
-            let mut cut = self.net.cut.lock();
+            let mut cut = self.net.blocked.lock();
             cut.insert((name.to_owned(), (*other).to_owned()));
             cut.insert(((*other).to_owned(), name.to_owned()));
         }
     }
 
     /// Waits until all pending work is done. Paused time advances only when nothing else can run.
-    async fn settled(&self) {
+    async fn settle(&self) {
         tokio::time::sleep(Duration::from_secs(15)).await;
     }
 
-    async fn claim_knowing(&self, name: &str, id: &str, known: Epoch) -> Grant {
+    async fn claim_with_epoch(&self, name: &str, id: &str, known: Epoch) -> Grant {
         self.claim_as(name, id, Holder::default(), known).await.unwrap()
     }
 
@@ -321,10 +321,10 @@ impl Sim {
             session_expiry: 60,
             known,
         };
-        self.granted(name, claim).await
+        self.claim_session(name, claim).await
     }
 
-    async fn granted(&self, name: &str, claim: Claim) -> Result<Grant, Refusal> {
+    async fn claim_session(&self, name: &str, claim: Claim) -> Result<Grant, Refusal> {
         let node = &self.nodes[name];
         let (client_id, holder) = (claim.client_id.clone(), claim.holder);
         let grant = node.claims.claim(claim).await?;
@@ -333,7 +333,7 @@ impl Sim {
         Ok(grant)
     }
 
-    fn end(&self, name: &str, id: &str) {
+    fn end_session(&self, name: &str, id: &str) {
         let node = &self.nodes[name];
         let client_id: Arc<str> = Arc::from(id);
         let epoch = node.sessions.0.lock().remove(&client_id).unwrap();
@@ -341,7 +341,7 @@ impl Sim {
     }
 
     async fn claim(&self, name: &str, id: &str) -> Grant {
-        self.claim_knowing(name, id, Epoch(0)).await
+        self.claim_with_epoch(name, id, Epoch(0)).await
     }
 
     fn owners(&self, id: &str) -> Vec<(&str, Epoch)> {
@@ -349,8 +349,8 @@ impl Sim {
         self.nodes.iter().filter_map(held).collect()
     }
 
-    fn row(&self, registrar: &str, id: &str) -> Option<Found> {
-        self.nodes[registrar].claims.engine.lock().found(id)
+    fn row(&self, registrar: &str, id: &str) -> Option<OwnerInfo> {
+        self.nodes[registrar].claims.engine.lock().owner_info(id)
     }
 
     fn is_complete(&self) -> bool {
@@ -362,12 +362,12 @@ impl Sim {
     }
 }
 
-fn wall() -> u64 {
+fn wall_micros() -> u64 {
     u64::try_from(SystemTime::now().duration_since(UNIX_EPOCH).unwrap().as_micros()).unwrap()
 }
 
 /// An id whose registrar is `registrar` among `names`, and `next` among `then`.
-fn id_of(names: &[&str], registrar: &str, then: &[&str], next: &str) -> String {
+fn find_id(names: &[&str], registrar: &str, then: &[&str], next: &str) -> String {
     let view = |names: &[&str]| view::View::new(names.iter().map(ToString::to_string).collect());
     let (first, second) = (view(names), view(then));
     let is_it = |id: &String| first.registrar(id) == registrar && second.registrar(id) == next;

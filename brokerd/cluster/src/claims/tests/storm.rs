@@ -20,10 +20,10 @@ fn claim(client_id: &str) -> Claim {
     }
 }
 
-async fn pinned() -> Sim {
-    let sim = Sim::of(&NAMES).await;
+async fn pinned_sim() -> Sim {
+    let sim = Sim::start(&NAMES).await;
     sim.nodes.values().for_each(|node| node.claims.pin(NAMES.map(str::to_owned).into(), 1, false));
-    sim.settled().await;
+    sim.settle().await;
     sim
 }
 
@@ -44,7 +44,7 @@ async fn barriers(sim: &Sim, count: u64) -> Vec<(bool, Duration)> {
 /// Each registrar has to notify another node, over a link that is also busy with claims.
 #[tokio::test(start_paused = true)]
 async fn claims_leave_part_of_each_link_free() {
-    let sim = pinned().await;
+    let sim = pinned_sim().await;
     let clients = || (0..4_500).map(|number| (format!("id-{number}"), NAMES[number % 3], NAMES[(number + 1) % 3]));
     for (id, from, _) in clients() {
         sim.claim(from, &id).await;
@@ -56,19 +56,19 @@ async fn claims_leave_part_of_each_link_free() {
         moves.spawn(async move { assert_eq!(claims.claim(claim(&id)).await.unwrap().previous.unwrap(), from) });
     }
     moves.join_all().await;
-    let most = sim.net.most_open.load(Ordering::Relaxed);
-    assert!((IN_FLIGHT / 4..=IN_FLIGHT * 3 / 4).contains(&most), "{most} open requests");
+    let most = sim.net.max_open.load(Ordering::Relaxed);
+    assert!((MAX_IN_FLIGHT / 4..=MAX_IN_FLIGHT * 3 / 4).contains(&most), "{most} open requests");
 }
 
 #[tokio::test(start_paused = true)]
 async fn waiting_request_keeps_its_deadline() {
-    let sim = pinned().await;
-    sim.cut_off("b");
+    let sim = pinned_sim().await;
+    sim.isolate("b");
     let ask = |patience| {
         let (claims, lookup) = (sim.nodes["a"].claims.clone(), request::What::Lookup(pb::Lookup::default()));
-        async move { claims.ask("b", lookup, Instant::now() + patience).await }
+        async move { claims.call("b", lookup, Instant::now() + patience).await }
     };
-    let _earlier: JoinSet<_> = (0..IN_FLIGHT).map(|_| ask(10 * TIMEOUT)).collect();
+    let _earlier: JoinSet<_> = (0..MAX_IN_FLIGHT).map(|_| ask(10 * TIMEOUT)).collect();
     sleep(TIMEOUT).await;
     let began = Instant::now();
     assert!(ask(TIMEOUT).await.is_none());
@@ -83,12 +83,12 @@ fn ids_of(sim: &Sim, registrar: &str, count: usize) -> Vec<String> {
 
 /// Claims go on while the first lookups are overdue.
 #[tokio::test(start_paused = true)]
-async fn late_node_gets_lookups_no_faster_than_it_answers() {
-    let sim = Sim::of(&["a", "b", "c", "d", "e", "f", "g", "h", "i", "j", "k", "l", "m", "n", "o", "late"]).await;
-    sim.cut_off("late");
+async fn lookups_to_slow_node_are_throttled() {
+    let sim = Sim::start(&["a", "b", "c", "d", "e", "f", "g", "h", "i", "j", "k", "l", "m", "n", "o", "late"]).await;
+    sim.isolate("late");
     let mut connects = JoinSet::new();
     for registrar in ["a", "b", "c", "d"] {
-        sim.nodes[registrar].claims.note_silence_of("late");
+        sim.nodes[registrar].claims.record_silence_of("late");
         for (number, id) in (0..).zip(ids_of(&sim, registrar, 400)) {
             let claims = sim.nodes[registrar].claims.clone();
             connects.spawn(async move {
@@ -109,7 +109,7 @@ async fn late_node_gets_lookups_no_faster_than_it_answers() {
 /// Asking for each id would take longer than the claims wait.
 #[tokio::test(start_paused = true)]
 async fn announcement_answers_waiting_lookups() {
-    let mut sim = Sim::of(&NAMES).await;
+    let mut sim = Sim::start(&NAMES).await;
     sim.add("new", Duration::ZERO);
     let all = ["a", "b", "c", "new"];
     sim.nodes["a"].claims.on_view(all.map(str::to_owned).into());
@@ -125,15 +125,15 @@ async fn announcement_answers_waiting_lookups() {
         }
     }
     sleep(TIMEOUT / 20).await;
-    sim.all_see(&all);
+    sim.set_views(&all);
     connects.join_all().await;
     let lookups = sim.net.lookups.load(Ordering::Relaxed);
-    assert!((IN_FLIGHT / 2..ids.len()).contains(&lookups), "{lookups} lookups");
+    assert!((MAX_IN_FLIGHT / 2..ids.len()).contains(&lookups), "{lookups} lookups");
 }
 
 #[tokio::test(start_paused = true)]
 async fn moves_share_barriers_that_begin_after_them() {
-    let sim = pinned().await;
+    let sim = pinned_sim().await;
     *sim.net.drain.lock() = DRAIN;
     for (has_passed, took) in barriers(&sim, 250).await {
         assert!(has_passed && (DRAIN..=2 * DRAIN).contains(&took), "{has_passed} after {took:?}");
@@ -144,33 +144,33 @@ async fn moves_share_barriers_that_begin_after_them() {
 
 #[tokio::test(start_paused = true)]
 async fn failed_barrier_ends_all_waiting_moves() {
-    let sim = pinned().await;
-    sim.cut_off("c");
+    let sim = pinned_sim().await;
+    sim.isolate("c");
     for (has_passed, took) in barriers(&sim, 10).await {
-        assert!(!has_passed && took <= TIMEOUT + moving::HAND_OVER, "{has_passed} after {took:?}");
+        assert!(!has_passed && took <= TIMEOUT + moving::DRAIN_TIMEOUT, "{has_passed} after {took:?}");
     }
-    sim.net.cut.lock().clear();
+    sim.net.blocked.lock().clear();
     assert!(barriers(&sim, 1).await[0].0);
 }
 
 #[tokio::test(start_paused = true)]
 async fn claim_before_the_failover_leaves_the_row() {
-    let (sim, id) = (pinned().await, id_of(&NAMES, "b", &NAMES, "b"));
+    let (sim, id) = (pinned_sim().await, find_id(&NAMES, "b", &NAMES, "b"));
     sim.claim("c", &id).await;
-    sim.cut_off("c");
+    sim.isolate("c");
     *sim.net.unlinked.lock() = Some("c");
-    assert_eq!(sim.granted("a", claim(&id)).await, Err(Refusal::Silent));
+    assert_eq!(sim.claim_session("a", claim(&id)).await, Err(Refusal::Silent));
     assert_eq!(sim.row("b", &id).unwrap().owner, "c");
 }
 
 /// Registrars grant no persistent session before the announcements.
 #[tokio::test(start_paused = true)]
-async fn failover_of_busy_nodes_takes_one_pass_at_once() {
-    let sim = pinned().await;
-    for number in 0..=wire::PAGE {
+async fn busy_nodes_announce_failover_in_one_scan() {
+    let sim = pinned_sim().await;
+    for number in 0..=wire::PAGE_ITEMS {
         sim.claim("a", &format!("id-{number}")).await;
     }
-    (*sim.net.jitter.lock(), *sim.net.strain.lock()) = (1, Duration::from_secs(5));
+    (*sim.net.jitter.lock(), *sim.net.grace.lock()) = (1, Duration::from_secs(5));
     for round in 2..6 {
         let passes = &sim.nodes["a"].sessions.6;
         passes.store(0, Ordering::Relaxed);
@@ -182,7 +182,7 @@ async fn failover_of_busy_nodes_takes_one_pass_at_once() {
 
 #[tokio::test(start_paused = true)]
 async fn session_is_not_outdated_before_its_move_has_ended() {
-    let (sim, id) = (pinned().await, Arc::<str>::from("panel"));
+    let (sim, id) = (pinned_sim().await, Arc::<str>::from("panel"));
     let epoch = sim.claim("a", &id).await.epoch;
     sim.claim("b", &id).await;
     sim.nodes["b"].sessions.3.lock().insert(id.clone());
@@ -192,11 +192,11 @@ async fn session_is_not_outdated_before_its_move_has_ended() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn search_waits_for_a_late_node_while_its_link_is_open() {
-    let sim = Sim::of(&NAMES).await;
+async fn search_waits_for_slow_linked_node() {
+    let sim = Sim::start(&NAMES).await;
     let (epoch, after) = (sim.claim("a", "panel").await.epoch, Fetch::NO_MESSAGE);
     let look = Fetch { client_id: "panel".into(), epoch, after, is_head: true, is_drained: false, offset: 0 };
-    sim.cut_off("b");
+    sim.isolate("b");
     assert_eq!(sim.nodes["a"].claims.fetch("b".to_owned(), look.clone()).await, Some(Fetched::Busy));
     *sim.net.unlinked.lock() = Some("b");
     assert_eq!(sim.nodes["a"].claims.fetch("b".to_owned(), look).await, None);
@@ -205,11 +205,11 @@ async fn search_waits_for_a_late_node_while_its_link_is_open() {
 /// A client tries `a`, `c` and `a` again, before the first grant has arrived. Its session is still on `c`.
 #[tokio::test(start_paused = true)]
 async fn repeated_claim_does_not_hide_the_session() {
-    for (sim, search_from) in [(pinned().await, "a"), (Sim::of(&NAMES).await, "c")] {
-        let id = id_of(&NAMES, "b", &NAMES, "b");
+    for (sim, search_from) in [(pinned_sim().await, "a"), (Sim::start(&NAMES).await, "c")] {
+        let id = find_id(&NAMES, "b", &NAMES, "b");
         let epoch = sim.claim("c", &id).await.epoch;
         let claims = &sim.nodes["a"].claims;
-        let overtake = async { claims.engine.lock().fence(&id, Epoch(epoch.0 + 30_000_000)) };
+        let overtake = async { claims.engine.lock().record_rival(&id, Epoch(epoch.0 + 30_000_000)) };
         let (grant, ()) = tokio::join!(biased; claims.claim(claim(&id)), overtake);
         assert_eq!(grant.unwrap().previous.as_deref(), Some(search_from));
     }
@@ -217,21 +217,21 @@ async fn repeated_claim_does_not_hide_the_session() {
 
 #[tokio::test(start_paused = true)]
 async fn last_grant_includes_claims_without_a_session() {
-    let (sim, id) = (pinned().await, id_of(&NAMES, "b", &NAMES, "b"));
+    let (sim, id) = (pinned_sim().await, find_id(&NAMES, "b", &NAMES, "b"));
     for claimant in NAMES {
         let epoch = sim.nodes[claimant].claims.claim(claim(&id)).await.unwrap().epoch;
         for node in sim.nodes.values() {
             assert_eq!(node.claims.last_grant(id.as_str().into()).await, Some(epoch), "{claimant}");
         }
     }
-    sim.cut_off("b");
+    sim.isolate("b");
     assert_eq!(sim.nodes["a"].claims.last_grant(id.into()).await, None);
 }
 
 #[tokio::test(start_paused = true)]
 async fn clean_start_reaches_a_session_that_was_claimed_but_not_fetched() {
-    for sim in [pinned().await, Sim::of(&NAMES).await] {
-        let id = id_of(&NAMES, "b", &NAMES, "b");
+    for sim in [pinned_sim().await, Sim::start(&NAMES).await] {
+        let id = find_id(&NAMES, "b", &NAMES, "b");
         let epoch = sim.claim("a", &id).await.epoch;
         sim.nodes["c"].claims.claim(claim(&id)).await.unwrap();
         sim.nodes["a"].sessions.0.lock().insert(id.as_str().into(), epoch); // a real node keeps it for `c`
@@ -241,8 +241,8 @@ async fn clean_start_reaches_a_session_that_was_claimed_but_not_fetched() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn registrar_that_has_not_met_all_nodes_makes_the_claimant_search() {
-    let (mut sim, id) = (Sim::of(&["b", "c"]).await, id_of(&["b", "c"], "c", &NAMES, "a"));
+async fn registrar_with_partial_view_triggers_search() {
+    let (mut sim, id) = (Sim::start(&["b", "c"]).await, find_id(&["b", "c"], "c", &NAMES, "a"));
     sim.claim("c", &id).await;
     sim.add("a", Duration::ZERO);
     sim.nodes["a"].claims.on_view(vec!["b".to_owned()]);

@@ -28,12 +28,12 @@ impl Sim {
     }
 
     async fn entrust(&self, name: &str, will: LastWill) {
-        self.nodes[name].sessions.2.own.lock().insert(will.client_id.clone(), will.clone());
+        self.nodes[name].sessions.2.local.lock().insert(will.client_id.clone(), will.clone());
         self.nodes[name].claims.entrust(will).await;
     }
 
     fn withdraw(&self, name: &str, id: &str, epoch: Epoch) {
-        self.nodes[name].sessions.2.own.lock().remove(id);
+        self.nodes[name].sessions.2.local.lock().remove(id);
         self.nodes[name].claims.withdraw(&id.into(), epoch);
     }
 
@@ -52,10 +52,10 @@ impl Sim {
         self.nodes[name].sessions.0.lock().insert(client_id, grant.epoch);
     }
 
-    fn is_gone(&mut self, name: &str) {
+    fn remove_node(&mut self, name: &str) {
         self.kill(name);
         let rest: Vec<&str> = self.nodes.keys().copied().collect();
-        self.all_see(&rest);
+        self.set_views(&rest);
     }
 
     fn sent(&self) -> Vec<String> {
@@ -65,53 +65,53 @@ impl Sim {
         sent
     }
 
-    fn held(&self) -> usize {
-        self.nodes.values().map(|node| node.claims.engine.lock().wills.load().0).sum()
+    fn stored_wills(&self) -> usize {
+        self.nodes.values().map(|node| node.claims.engine.lock().wills.usage().0).sum()
     }
 }
 
 /// Several ids for each of the three registrars.
 fn ids() -> Vec<String> {
     let mut ids: Vec<String> = (0..24).map(|n| format!("pump-{n:02}")).collect();
-    ids.extend(NAMES.iter().map(|registrar| id_of(&NAMES, registrar, &NAMES, registrar)));
+    ids.extend(NAMES.iter().map(|registrar| find_id(&NAMES, registrar, &NAMES, registrar)));
     ids.sort();
     ids
 }
 
-async fn seconds(count: u64) {
+async fn sleep_secs(count: u64) {
     tokio::time::sleep(Duration::from_secs(count)).await;
 }
 
 #[tokio::test(start_paused = true)]
 async fn trap_13_wills_of_dead_node_are_sent_once() {
-    let mut sim = Sim::of(&NAMES).await;
+    let mut sim = Sim::start(&NAMES).await;
     for id in ids() {
         sim.connect("a", &id, 0).await;
     }
-    assert_eq!((sim.sent(), sim.held()), (vec![], ids().len()), "their node lives");
-    sim.is_gone("a");
-    sim.settled().await;
+    assert_eq!((sim.sent(), sim.stored_wills()), (vec![], ids().len()), "their node lives");
+    sim.remove_node("a");
+    sim.settle().await;
     assert_eq!(sim.sent(), ids());
-    sim.all_see(&["b"]);
-    sim.all_see(&["b", "c"]);
-    sim.settled().await;
-    assert_eq!((sim.sent().len(), sim.held()), (ids().len(), 0));
+    sim.set_views(&["b"]);
+    sim.set_views(&["b", "c"]);
+    sim.settle().await;
+    assert_eq!((sim.sent().len(), sim.stored_wills()), (ids().len(), 0));
 }
 
 #[tokio::test(start_paused = true)]
 async fn trap_13_will_delay_counts_from_disconnect() {
-    let mut sim = Sim::of(&NAMES).await;
+    let mut sim = Sim::start(&NAMES).await;
     sim.connect("a", "connected", 20).await;
     let epoch = sim.connect("a", "gone", 20).await;
     let waits = LastWill { due_in: Some(Duration::from_secs(20)), ..last_will("gone", epoch, 20) };
     sim.nodes["a"].claims.will_waits(waits);
-    seconds(10).await;
-    sim.is_gone("a");
-    seconds(9).await;
+    sleep_secs(10).await;
+    sim.remove_node("a");
+    sleep_secs(9).await;
     assert_eq!(sim.sent(), Vec::<String>::new());
-    seconds(2).await;
+    sleep_secs(2).await;
     assert_eq!(sim.sent(), ["gone"]);
-    seconds(10).await;
+    sleep_secs(10).await;
     assert_eq!(sim.sent(), ["connected", "gone"]);
 }
 
@@ -119,102 +119,102 @@ async fn trap_13_will_delay_counts_from_disconnect() {
 async fn trap_13_returning_client_cancels_will() {
     for node in ["b", "c"] {
         for is_down in [true, false] {
-            let mut sim = Sim::of(&NAMES).await;
+            let mut sim = Sim::start(&NAMES).await;
             for id in ids() {
                 sim.connect("a", &id, 20).await;
             }
             if is_down {
-                sim.is_gone("a");
+                sim.remove_node("a");
             } else {
-                sim.cut_off("a");
+                sim.isolate("a");
             }
             for id in ids() {
                 sim.claim_clean(node, &id, false).await;
             }
-            sim.is_gone_or_was("a");
-            seconds(60).await;
+            sim.remove_if_running("a");
+            sleep_secs(60).await;
             assert_eq!(sim.sent(), Vec::<String>::new(), "back on {node}, a was down: {is_down}");
-            assert_eq!(sim.held(), 0);
+            assert_eq!(sim.stored_wills(), 0);
         }
     }
 }
 
 #[tokio::test(start_paused = true)]
 async fn trap_13_clean_start_elsewhere_sends_will() {
-    let mut sim = Sim::of(&NAMES).await;
+    let mut sim = Sim::start(&NAMES).await;
     for id in ids() {
         sim.connect("a", &id, 20).await;
     }
-    sim.is_gone("a");
-    sim.settled().await;
+    sim.remove_node("a");
+    sim.settle().await;
     for id in ids() {
         sim.claim_clean("b", &id, true).await;
     }
-    seconds(1).await;
+    sleep_secs(1).await;
     assert_eq!(sim.sent(), ids());
-    seconds(60).await;
+    sleep_secs(60).await;
     assert_eq!(sim.sent().len(), ids().len());
 }
 
 #[tokio::test(start_paused = true)]
 async fn trap_13_deleted_will_is_never_sent() {
-    let mut sim = Sim::of(&NAMES).await;
+    let mut sim = Sim::start(&NAMES).await;
     for id in ids() {
         let epoch = sim.connect("a", &id, 0).await;
         sim.withdraw("a", &id, epoch);
     }
-    sim.settled().await;
-    assert_eq!(sim.held(), 0);
+    sim.settle().await;
+    assert_eq!(sim.stored_wills(), 0);
     let epoch = sim.connect("a", "late", 0).await;
-    sim.cut_off("a");
+    sim.isolate("a");
     sim.withdraw("a", "late", epoch);
-    seconds(3).await;
-    sim.net.cut.lock().clear();
-    seconds(3).await;
+    sleep_secs(3).await;
+    sim.net.blocked.lock().clear();
+    sleep_secs(3).await;
     // The older will arrives after its withdrawal.
     sim.nodes["a"].claims.entrust(last_will("late", epoch, 0)).await;
-    sim.is_gone("a");
-    sim.settled().await;
-    assert_eq!((sim.sent(), sim.held()), (vec![], 0));
+    sim.remove_node("a");
+    sim.settle().await;
+    assert_eq!((sim.sent(), sim.stored_wills()), (vec![], 0));
 }
 
 #[tokio::test(start_paused = true)]
 async fn trap_13_later_connection_inherits_no_will() {
-    let mut sim = Sim::of(&NAMES).await;
+    let mut sim = Sim::start(&NAMES).await;
     let first = sim.connect("a", "pump", 0).await;
     let second = sim.connect("a", "pump", 0).await;
     sim.withdraw("a", "pump", first); // the second connection took over
-    sim.settled().await;
-    assert_eq!(sim.held(), 1, "that of the second is held");
+    sim.settle().await;
+    assert_eq!(sim.stored_wills(), 1, "that of the second is held");
     sim.withdraw("a", "pump", second);
-    sim.settled().await;
-    sim.is_gone("a");
-    sim.settled().await;
+    sim.settle().await;
+    sim.remove_node("a");
+    sim.settle().await;
     assert_eq!(sim.sent(), Vec::<String>::new());
 }
 
 #[tokio::test(start_paused = true)]
 async fn wills_follow_the_view() {
-    let mut sim = Sim::of(&NAMES).await;
+    let mut sim = Sim::start(&NAMES).await;
     for id in ids() {
         sim.connect("a", &id, 0).await;
     }
     sim.add("d", Duration::ZERO);
-    sim.all_see(&["a", "b", "c", "d"]);
-    sim.settled().await;
-    assert!(sim.nodes["d"].claims.engine.lock().wills.load().0 > 0, "none fell to the joiner");
-    assert_eq!(sim.held(), ids().len());
-    sim.is_gone("b");
-    sim.settled().await;
-    assert_eq!((sim.held(), sim.sent()), (ids().len(), vec![]));
-    sim.is_gone("a");
-    sim.settled().await;
+    sim.set_views(&["a", "b", "c", "d"]);
+    sim.settle().await;
+    assert!(sim.nodes["d"].claims.engine.lock().wills.usage().0 > 0, "none fell to the joiner");
+    assert_eq!(sim.stored_wills(), ids().len());
+    sim.remove_node("b");
+    sim.settle().await;
+    assert_eq!((sim.stored_wills(), sim.sent()), (ids().len(), vec![]));
+    sim.remove_node("a");
+    sim.settle().await;
     assert_eq!(sim.sent(), ids());
 }
 
 #[tokio::test(start_paused = true)]
 async fn quick_restart_sends_lost_wills() {
-    let mut sim = Sim::of(&NAMES).await;
+    let mut sim = Sim::start(&NAMES).await;
     for id in ids() {
         sim.connect("a", &id, 0).await;
     }
@@ -222,15 +222,15 @@ async fn quick_restart_sends_lost_wills() {
     sim.add("a", Duration::ZERO);
     // This session was on disk. It is back, and its own node sends the will.
     let kept = &ids()[0];
-    sim.entrust("a", last_will(kept, Epoch(wall()), 0)).await;
+    sim.entrust("a", last_will(kept, Epoch(wall_micros()), 0)).await;
     sim.nodes["a"].claims.on_view(NAMES.map(str::to_owned).to_vec());
-    sim.settled().await;
+    sim.settle().await;
     assert_eq!(sim.sent(), ids()[1..]);
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_node_that_leaves_takes_its_wills_along_and_sends_nobodys() {
-    let mut sim = Sim::of(&NAMES).await;
+async fn leaving_node_withdraws_and_drops_wills() {
+    let mut sim = Sim::start(&NAMES).await;
     for id in ids() {
         sim.connect("a", &id, 0).await;
         sim.connect("b", &format!("b-{id}"), 0).await;
@@ -241,28 +241,28 @@ async fn a_node_that_leaves_takes_its_wills_along_and_sends_nobodys() {
     for name in ["b", "c"] {
         sim.nodes[name].claims.on_view(vec!["b".to_owned(), "c".to_owned()]);
     }
-    sim.settled().await;
+    sim.settle().await;
     assert_eq!(sim.sent(), Vec::<String>::new());
-    sim.is_gone("b");
-    sim.settled().await;
+    sim.remove_node("b");
+    sim.settle().await;
     assert_eq!(sim.sent().len(), ids().len(), "those of b, which died");
 }
 
 #[tokio::test(start_paused = true)]
-async fn trap_13_a_second_copy_of_a_will_is_known_as_one_and_counted() {
-    let sim = Sim::of(&["a"]).await;
+async fn trap_13_duplicate_will_is_detected() {
+    let sim = Sim::start(&["a"]).await;
     let claims = &sim.nodes["a"].claims;
     let id = will_id("pump", Epoch(5));
     assert!(is_sent_once(id) && claims.is_first_copy(id) && !claims.is_first_copy(id));
-    seconds(599).await;
+    sleep_secs(599).await;
     assert!(!claims.is_first_copy(id), "remembered for ten minutes");
     assert!(claims.is_first_copy(MessageId { sequence: 6, ..id }), "of another connection");
     assert_eq!(sim.nodes["a"].counters.get(Metric::DroppedRepeated), 2);
 }
 
 #[tokio::test(start_paused = true)]
-async fn event_of_an_earlier_connection_comes_too_late() {
-    let sim = Sim::of(&["a"]).await;
+async fn event_of_earlier_connection_is_dropped() {
+    let sim = Sim::start(&["a"]).await;
     let claims = &sim.nodes["a"].claims;
     let is_told = |epoch, number| claims.is_first_copy(event_id("pump", Epoch(epoch), number));
     assert!(is_told(5, Some(1)) && is_told(5, Some(2)) && is_told(5, None));
@@ -273,30 +273,30 @@ async fn event_of_an_earlier_connection_comes_too_late() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn what_is_held_has_a_bound_and_what_finds_no_room_is_counted() {
-    let sim = Sim::of(&["a", "b"]).await;
+async fn wills_over_the_limit_are_refused() {
+    let sim = Sim::start(&["a", "b"]).await;
     for n in 0..8 {
         let id = format!("pump-{n}");
         let message = MqttMessage::new("will", &[], &vec![0; 200 << 10]);
-        let mut will = last_will(&id, Epoch(wall()), 0);
+        let mut will = last_will(&id, Epoch(wall_micros()), 0);
         will.will.message = message;
         sim.nodes["a"].claims.entrust(will.clone()).await;
         sim.nodes["a"].claims.entrust(will).await; // a repeated will takes no more memory
     }
-    let (count, bytes) = sim.nodes["b"].claims.engine.lock().wills.load();
+    let (count, bytes) = sim.nodes["b"].claims.engine.lock().wills.usage();
     assert!(count == 5 && bytes <= 1 << 20, "{count} wills of {bytes} bytes");
     assert_eq!(sim.nodes["b"].counters.get(Metric::WillsRefused), 6);
     for n in 0..8 {
-        sim.nodes["a"].claims.withdraw(&format!("pump-{n}").into(), Epoch(wall() + 1));
+        sim.nodes["a"].claims.withdraw(&format!("pump-{n}").into(), Epoch(wall_micros() + 1));
     }
-    sim.settled().await;
-    assert_eq!(sim.nodes["b"].claims.engine.lock().wills.load(), (0, 0));
+    sim.settle().await;
+    assert_eq!(sim.nodes["b"].claims.engine.lock().wills.usage(), (0, 0));
 }
 
 #[tokio::test(start_paused = true)]
 async fn invalid_will_or_clock_is_refused() {
-    let sim = Sim::of(&["a", "b"]).await;
-    let good = wire::to_will(&last_will("pump", Epoch(wall()), 0));
+    let sim = Sim::start(&["a", "b"]).await;
+    let good = wire::encode_will(&last_will("pump", Epoch(wall_micros()), 0));
     let changes: [fn(&mut pb::Will); 8] = [
         |will| will.topic = "a/#".into(),
         |will| will.topic.clear(),
@@ -305,11 +305,11 @@ async fn invalid_will_or_clock_is_refused() {
         |will| will.qos = 3,
         |will| will.ip = vec![1; 5],
         |will| will.client_id = "x".repeat(65_536),
-        |will| will.epoch = wall() + 365 * 86_400_000_000,
+        |will| will.epoch = wall_micros() + 365 * 86_400_000_000,
     ];
     let send = |wills: Vec<pb::Will>| {
         let entrust = pb::Entrust { wills, ..pb::Entrust::default() };
-        let request = pb::Request { hlc: wall(), what: Some(request::What::Entrust(entrust)) };
+        let request = pb::Request { hlc: wall_micros(), what: Some(request::What::Entrust(entrust)) };
         sim.nodes["b"].claims.handle("a", request.encode_to_vec().into())
     };
     for (number, change) in changes.iter().enumerate() {
@@ -317,16 +317,16 @@ async fn invalid_will_or_clock_is_refused() {
         change(&mut bad);
         let answer = pb::Reply::decode(send(vec![good.clone(), bad]).await).unwrap();
         assert!(matches!(answer.what, Some(reply::What::Refused(_))), "change {number}");
-        assert_eq!(sim.held(), 0, "change {number}");
+        assert_eq!(sim.stored_wills(), 0, "change {number}");
     }
     let answer = pb::Reply::decode(send(vec![good.clone(); 1_001]).await).unwrap();
     assert!(matches!(answer.what, Some(reply::What::Refused(_))));
     send(vec![good]).await;
-    assert_eq!(sim.held(), 1);
+    assert_eq!(sim.stored_wills(), 1);
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_will_arrives_as_it_was_entrusted() {
+async fn will_encoding_round_trips() {
     let mut will = last_will("pump", Epoch(7), 9);
     will.will.expiry = Some(30);
     will.will.message.retain = true;
@@ -334,14 +334,14 @@ async fn a_will_arrives_as_it_was_entrusted() {
     will.due_in = Some(Duration::from_millis(1_500));
     for (user, ip) in [(None, "::1"), (Some("ann"), "10.0.0.7")] {
         will = LastWill { user: user.map(Into::into), ip: ip.parse().unwrap(), ..will };
-        assert_eq!(wire::from_will(wire::to_will(&will)).unwrap(), will);
+        assert_eq!(wire::decode_will(wire::encode_will(&will)).unwrap(), will);
     }
 }
 
 impl Sim {
-    fn is_gone_or_was(&mut self, name: &str) {
+    fn remove_if_running(&mut self, name: &str) {
         if self.nodes.contains_key(name) {
-            self.is_gone(name);
+            self.remove_node(name);
         }
     }
 }

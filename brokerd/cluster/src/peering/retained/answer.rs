@@ -19,16 +19,16 @@ use crate::members::peer::Peer;
 use crate::messages::inbound;
 
 /// An answer ends after this many bytes.
-pub(super) const ANSWER: usize = 256 << 10;
-pub(super) const TOPICS: usize = 512;
-const HEADS: usize = 2048;
+pub(super) const MAX_ANSWER_BYTES: usize = 256 << 10;
+pub(super) const MAX_TOPICS: usize = 512;
+const MAX_HEADS: usize = 2048;
 /// How often one answer may lock the store. The task yields in between.
-const LOOKS: usize = 32;
-const HEAD: usize = 32;
+const MAX_SCANS: usize = 32;
+const HEAD_BYTES: usize = 32;
 /// Larger messages do not use the control link, whose frames are limited.
-const LARGE: usize = 1 << 20;
+const MAX_INLINE_BYTES: usize = 1 << 20;
 /// How long to wait for space in the peer's queue. The peer waits longer for the answer.
-const ROOM: Duration = Duration::from_secs(1);
+const QUEUE_TIMEOUT: Duration = Duration::from_secs(1);
 const POLL_INTERVAL: Duration = Duration::from_millis(2);
 
 /// Answers a request. `None` if it is invalid.
@@ -61,19 +61,19 @@ async fn page(core: &Core, ask: RetainedList) -> Option<RetainedPage> {
     let buckets = Buckets::from_bytes(&ask.buckets)?;
     let (store, mut after) = (&core.replica.store, ask.after);
     let (mut heads, mut bytes) = (Vec::new(), 0);
-    for _ in 0..LOOKS {
+    for _ in 0..MAX_SCANS {
         let List { heads: found, next } = if ask.deletions {
-            store.deletions(&buckets, after.as_deref(), HEADS)
+            store.deletions(&buckets, after.as_deref(), MAX_HEADS)
         } else {
-            store.list(&buckets, after.as_deref(), HEADS, core.time())
+            store.list(&buckets, after.as_deref(), MAX_HEADS, core.time())
         };
         after = next;
         for head in found {
-            if bytes >= ANSWER || heads.len() >= HEADS {
+            if bytes >= MAX_ANSWER_BYTES || heads.len() >= MAX_HEADS {
                 let next = heads.last().map(|last: &RetainedHead| last.topic.clone());
                 return Some(RetainedPage { heads, next });
             }
-            bytes += head.topic.len() + HEAD;
+            bytes += head.topic.len() + HEAD_BYTES;
             heads.push(RetainedHead { topic: head.topic.to_string(), stamp: head.stamp.hlc, origin: head.stamp.node });
         }
         if after.is_none() {
@@ -86,16 +86,16 @@ async fn page(core: &Core, ask: RetainedList) -> Option<RetainedPage> {
 
 async fn messages(core: &Core, peer: &Peer, ask: RetainedFetch) -> Option<RetainedMessages> {
     let (mut found, mut bytes, mut count, mut answered) = (Vec::new(), 0, 0, 0);
-    for topic in ask.topics.iter().take(TOPICS) {
-        if bytes >= ANSWER {
+    for topic in ask.topics.iter().take(MAX_TOPICS) {
+        if bytes >= MAX_ANSWER_BYTES {
             break;
         }
         if let Some((message, stamp)) = core.replica.store.message(topic, core.time()) {
             let size = message.heap_size();
             let mut outbound = Outbound { message, ticket: None, share: None, retained_at: stamp.hlc };
-            if size <= LARGE {
+            if size <= MAX_INLINE_BYTES {
                 found.push(outbound);
-            } else if has_room(core, peer).await {
+            } else if await_space(core, peer).await {
                 // Only retain the message there. Its subscribers already have it, or were never meant to get it.
                 outbound.share = Some(Arc::new(Share { only_groups: true, ..Share::default() }));
                 core.forward(peer.slot, &mut vec![outbound]);
@@ -107,18 +107,18 @@ async fn messages(core: &Core, peer: &Peer, ask: RetainedFetch) -> Option<Retain
         }
         answered += 1;
     }
-    core.replica.tally.add(Metric::RetainedSent, count);
+    core.replica.counters.add(Metric::RetainedSent, count);
     let messages = inbound::encode(&found, core.time());
     (answered > 0).then_some(RetainedMessages { messages, answered })
 }
 
 /// Waits for space in a peer's queue for a large message. While the queue is congested, workers do not read publishers,
 /// and publishers have priority over repairs.
-async fn has_room(core: &Core, peer: &Peer) -> bool {
+async fn await_space(core: &Core, peer: &Peer) -> bool {
     let is_free = async {
         while !core.hot.with_queue(peer.slot, |queue| queue.is_below_half()).0 {
             tokio::time::sleep(POLL_INTERVAL).await;
         }
     };
-    tokio::time::timeout(ROOM, is_free).await.is_ok()
+    tokio::time::timeout(QUEUE_TIMEOUT, is_free).await.is_ok()
 }

@@ -6,7 +6,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use brokerd_base::metrics::Metric;
-use brokerd_base::retain::{BUCKETS, Buckets, Change, Head, Stamp, What};
+use brokerd_base::retain::{BUCKETS, Buckets, Change, Content, Head, Stamp};
 use bytes::Bytes;
 use platform::hash::HashMap;
 use prost::Message as _;
@@ -16,30 +16,30 @@ use proto::peer::{
 };
 use tokio::time::Instant;
 
-use super::answer::{ANSWER, TOPICS};
+use super::answer::{MAX_ANSWER_BYTES, MAX_TOPICS};
 use crate::AskError;
-use crate::links::asks::Kind;
+use crate::links::requests::Kind;
 use crate::members::core::Core;
 use crate::members::peer::Peer;
 use crate::messages::inbound;
-use crate::messages::replica::{Agreement, Replica, change};
+use crate::messages::replica::{RetainedReplica, SyncPoint, change};
 
 /// The time until the next comparison with a peer after a success.
 const PERIOD: Duration = Duration::from_secs(10);
 /// The shortest time between periodic comparisons with any peers, so that their cost does not grow with the cluster.
-const RETRY_DELAY: Duration = Duration::from_millis(2_500);
+const MIN_SPACING: Duration = Duration::from_millis(2_500);
 /// The time until the next comparison after a failure.
-const RETRY: Duration = Duration::from_secs(1);
+const FAILURE_DELAY: Duration = Duration::from_secs(1);
 const TIMEOUT: Duration = Duration::from_secs(2);
 /// A full node stops a comparison after fetching this many messages of known topics that it could not store.
-const IN_VAIN: usize = 16;
+const MAX_WASTED: usize = 16;
 
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum RoundError {
     #[error(transparent)]
     NoAnswer(#[from] AskError),
     #[error("its answer is invalid")]
-    Nonsense,
+    Invalid,
 }
 
 /// Compares with every peer that is up, one after the other. Runs until it is dropped.
@@ -50,7 +50,7 @@ pub(crate) async fn run(core: Arc<Core>) {
         let peers: Vec<_> = core.all_peers().into_iter().filter(|peer| up.contains(peer.slot)).collect();
         due.retain(|name, _| peers.iter().any(|peer| peer.name == *name));
         for peer in peers {
-            let is_linked = peer.status.lock().gone_since.is_none();
+            let is_linked = peer.status.lock().unlinked_since.is_none();
             let is_due = due.get(&peer.name).is_none_or(|at| *at <= Instant::now());
             let is_new = peer.has_new_link.swap(false, Ordering::AcqRel);
             if !is_linked {
@@ -62,12 +62,12 @@ pub(crate) async fn run(core: Arc<Core>) {
             let next = match round(&core, &peer).await {
                 Ok(()) => {
                     let (now, others) = (Instant::now(), due.iter().filter(|(name, _)| **name != peer.name));
-                    let after_all = others.map(|(_, at)| *at + RETRY_DELAY).max().unwrap_or(now);
-                    after_all.min(now + RETRY_DELAY * up.len()).max(now + PERIOD)
+                    let after_all = others.map(|(_, at)| *at + MIN_SPACING).max().unwrap_or(now);
+                    after_all.min(now + MIN_SPACING * up.len()).max(now + PERIOD)
                 }
                 Err(error) => {
                     tracing::debug!(peer = %peer.name, "cannot compare retained messages: {error}");
-                    Instant::now() + RETRY
+                    Instant::now() + FAILURE_DELAY
                 }
             };
             due.insert(peer.name.clone(), next);
@@ -84,33 +84,33 @@ pub(crate) async fn run(core: Arc<Core>) {
 
 pub(crate) async fn round(core: &Core, peer: &Peer) -> Result<(), RoundError> {
     let replica = &core.replica;
-    let is_first = !replica.has_agreed(&peer.name);
+    let is_first = !replica.has_synced(&peer.name);
     let (own, serial) = replica.store.digests();
     let state = compare(peer, own.total).await?;
     let differing = match state.buckets.len() {
         0 if state.total == own.total => Buckets::default(),
         BUCKETS => own.differing(&state.buckets),
-        _ => return Err(RoundError::Nonsense),
+        _ => return Err(RoundError::Invalid),
     };
     let mut round = Round {
         core,
         peer,
         replica,
         state: &state,
-        lacking: serial.saturating_add(1),
+        first_missing: serial.saturating_add(1),
         refused: 0,
         is_full: false,
-        in_vain: 0,
+        wasted: 0,
     };
     // On first contact, fetch all deletions. Another node may still send an older message.
     let deletions = if is_first { Buckets::all() } else { differing.clone() };
-    round.take_deletions(&deletions).await?;
-    round.take_messages(&differing).await?;
+    round.sync_deletions(&deletions).await?;
+    round.sync_messages(&differing).await?;
     if round.refused == 0 {
-        let agreement = Agreement { serial: (round.lacking - 1).min(serial), at: state.now };
-        replica.agreed(&peer.name, agreement, state.since, state.horizon);
+        let agreement = SyncPoint { serial: (round.first_missing - 1).min(serial), at: state.now };
+        replica.set_synced(&peer.name, agreement, state.since, state.horizon);
     }
-    if !peer.is_compared.swap(true, Ordering::AcqRel) {
+    if !peer.is_retained_synced.swap(true, Ordering::AcqRel) {
         core.changed.notify_one();
     }
     Ok(())
@@ -119,27 +119,27 @@ pub(crate) async fn round(core: &Core, peer: &Peer) -> Result<(), RoundError> {
 struct Round<'a> {
     core: &'a Core,
     peer: &'a Peer,
-    replica: &'a Replica,
+    replica: &'a RetainedReplica,
     state: &'a RetainedState,
     /// The first change of this node that the peer may lack.
-    lacking: u64,
+    first_missing: u64,
     refused: usize,
     is_full: bool,
     /// Fetched messages that did not fit into the store. See [`MAX_WASTED`].
-    in_vain: usize,
+    wasted: usize,
 }
 
 impl Round<'_> {
-    async fn take_deletions(&mut self, buckets: &Buckets) -> Result<(), RoundError> {
+    async fn sync_deletions(&mut self, buckets: &Buckets) -> Result<(), RoundError> {
         let mut after = None;
         while !buckets.is_empty() {
             let page = self.list(buckets, after, true).await?;
             let deleted = |head: RetainedHead| {
                 let stamp = Stamp { hlc: head.stamp, node: head.origin };
-                Change { topic: head.topic.into(), stamp, what: What::Deleted }
+                Change { topic: head.topic.into(), stamp, what: Content::Deleted }
             };
             let changes: Vec<Change> = page.heads.into_iter().map(deleted).collect();
-            self.take(changes);
+            self.apply(changes);
             after = page.next;
             if after.is_none() {
                 break;
@@ -148,14 +148,14 @@ impl Round<'_> {
         Ok(())
     }
 
-    fn take(&mut self, changes: Vec<Change>) {
-        let taken = self.replica.take(changes, None);
+    fn apply(&mut self, changes: Vec<Change>) {
+        let taken = self.replica.apply(changes, None);
         self.refused += taken.refused;
-        self.in_vain += if self.is_full { taken.without_room } else { 0 };
-        self.is_full |= taken.without_room > 0;
+        self.wasted += if self.is_full { taken.store_full } else { 0 };
+        self.is_full |= taken.store_full > 0;
     }
 
-    async fn take_messages(&mut self, buckets: &Buckets) -> Result<(), RoundError> {
+    async fn sync_messages(&mut self, buckets: &Buckets) -> Result<(), RoundError> {
         let mut after = None;
         while !buckets.is_empty() {
             let RetainedPage { heads, next } = self.list(buckets, after.clone(), false).await?;
@@ -166,11 +166,11 @@ impl Round<'_> {
                 |head: &RetainedHead| self.replica.store.stamp(&head.topic).is_none_or(|known| known < stamp(head));
             let later = heads.iter().filter(|head| is_later(head));
             let (unfit, later): (Vec<_>, Vec<_>) =
-                later.partition(|head| self.replica.is_unfit(&head.topic, stamp(head)));
+                later.partition(|head| self.replica.is_rejected(&head.topic, stamp(head)));
             let mut wanted: Vec<String> = later.into_iter().map(|head| head.topic.clone()).collect();
             self.refused += unfit.len();
-            self.leave_out_what_has_no_room(&mut wanted);
-            self.look_beyond(buckets, (after.as_deref(), next.as_deref()), &theirs).await;
+            self.skip_new_if_full(&mut wanted);
+            self.check_local_only(buckets, (after.as_deref(), next.as_deref()), &theirs).await;
             self.fetch(wanted).await?;
             after = next;
             if after.is_none() {
@@ -181,7 +181,7 @@ impl Round<'_> {
     }
 
     /// A full node skips new topics. Otherwise every comparison would fetch and refuse them again.
-    fn leave_out_what_has_no_room(&mut self, wanted: &mut Vec<String>) {
+    fn skip_new_if_full(&mut self, wanted: &mut Vec<String>) {
         let store = &self.replica.store;
         self.is_full |= store.is_full();
         if self.is_full {
@@ -193,14 +193,14 @@ impl Round<'_> {
 
     /// Checks messages that this node has and the peer lacks. Normally the peer fetches them itself. But the peer may
     /// have had a message, deleted it, and forgotten the deletion. Then this node deletes the message too.
-    async fn look_beyond(
+    async fn check_local_only(
         &mut self,
         buckets: &Buckets,
         (after, until): (Option<&str>, Option<&str>),
         theirs: &HashMap<Arc<str>, Stamp>,
     ) {
         let state = self.state;
-        let agreed = self.replica.agreement(&self.peer.name);
+        let agreed = self.replica.sync_point(&self.peer.name);
         let agreed = agreed.filter(|agreed| agreed.at < state.horizon && state.since <= agreed.at && !state.full);
         let mut after = after.map(str::to_owned);
         loop {
@@ -212,10 +212,10 @@ impl Round<'_> {
                 if is_old && !theirs.contains_key(&head.topic) {
                     deleted.extend(store.bury(head, self.core.parts.clock.now()));
                 } else {
-                    self.lacking = self.lacking.min(head.serial);
+                    self.first_missing = self.first_missing.min(head.serial);
                 }
             }
-            self.note_deleted(&list.heads, deleted);
+            self.persist_deleted(&list.heads, deleted);
             after = list.next;
             if after.is_none() {
                 return;
@@ -224,13 +224,13 @@ impl Round<'_> {
         }
     }
 
-    fn note_deleted(&self, looked_at: &[Head], deleted: Vec<Change>) {
+    fn persist_deleted(&self, looked_at: &[Head], deleted: Vec<Change>) {
         if deleted.is_empty() {
             return;
         }
         let (count, of) = (deleted.len(), looked_at.len());
         tracing::warn!(peer = %self.peer.name, count, of, "deleted retained messages that this peer deleted long ago");
-        self.replica.tally.add(Metric::RetainedBuried, count as u64);
+        self.replica.counters.add(Metric::RetainedBuried, count as u64);
         if let Some(keeper) = &self.replica.keeper {
             keeper.keep(deleted, Box::new(|_| ()));
         }
@@ -239,24 +239,24 @@ impl Round<'_> {
     async fn fetch(&mut self, wanted: Vec<String>) -> Result<(), RoundError> {
         let (core, mut wanted) = (self.core, &wanted[..]);
         while !wanted.is_empty() {
-            if self.in_vain >= IN_VAIN {
+            if self.wasted >= MAX_WASTED {
                 self.refused += wanted.len();
                 return Ok(());
             }
             let mut bytes = 0;
             let fits = |topic: &&String| {
                 bytes += topic.len();
-                bytes <= ANSWER
+                bytes <= MAX_ANSWER_BYTES
             };
-            let topics: Vec<String> = wanted.iter().take(TOPICS).take_while(fits).cloned().collect();
+            let topics: Vec<String> = wanted.iter().take(MAX_TOPICS).take_while(fits).cloned().collect();
             let asked = topics.len();
             let fetch = retained_ask::What::Fetch(RetainedFetch { topics });
-            let retained_answer::What::Messages(answer) = self.ask(fetch).await? else {
-                return Err(RoundError::Nonsense);
+            let retained_answer::What::Messages(answer) = self.request(fetch).await? else {
+                return Err(RoundError::Invalid);
             };
             let answered = answer.answered as usize;
             if answered == 0 || answered > asked || answer.messages.len() > answered {
-                return Err(RoundError::Nonsense);
+                return Err(RoundError::Invalid);
             }
             let now = core.time();
             let mut changes = Vec::with_capacity(answer.messages.len());
@@ -264,14 +264,14 @@ impl Round<'_> {
                 match inbound::decode(sent, now, core.parts.max_packet_size()) {
                     Ok(message) => changes.push(change(&Arc::new(message), sent.stamp)),
                     Err(bad) => {
-                        self.replica.cannot_take(&self.peer.name, sent, &bad);
-                        core.parts.tally.add(Metric::DeliveryDroppedTooLarge, 1);
+                        self.replica.reject(&self.peer.name, sent, &bad);
+                        core.parts.counters.add(Metric::DeliveryDroppedTooLarge, 1);
                         self.refused += 1;
                     }
                 }
             }
-            self.replica.tally.add(Metric::RetainedReceived, changes.len() as u64);
-            self.take(changes);
+            self.replica.counters.add(Metric::RetainedReceived, changes.len() as u64);
+            self.apply(changes);
             wanted = &wanted[answered..];
         }
         Ok(())
@@ -285,26 +285,26 @@ impl Round<'_> {
     ) -> Result<RetainedPage, RoundError> {
         let buckets = Bytes::copy_from_slice(buckets.as_bytes());
         let list = retained_ask::What::List(RetainedList { buckets, after, deletions });
-        match self.ask(list).await? {
+        match self.request(list).await? {
             retained_answer::What::Page(page) => Ok(page),
-            _ => Err(RoundError::Nonsense),
+            _ => Err(RoundError::Invalid),
         }
     }
 
-    async fn ask(&self, what: retained_ask::What) -> Result<retained_answer::What, RoundError> {
-        ask(self.peer, what).await
+    async fn request(&self, what: retained_ask::What) -> Result<retained_answer::What, RoundError> {
+        send_request(self.peer, what).await
     }
 }
 
 async fn compare(peer: &Peer, total: u64) -> Result<RetainedState, RoundError> {
-    match ask(peer, retained_ask::What::Compare(RetainedCompare { total })).await? {
+    match send_request(peer, retained_ask::What::Compare(RetainedCompare { total })).await? {
         retained_answer::What::State(state) => Ok(state),
-        _ => Err(RoundError::Nonsense),
+        _ => Err(RoundError::Invalid),
     }
 }
 
-async fn ask(peer: &Peer, what: retained_ask::What) -> Result<retained_answer::What, RoundError> {
+async fn send_request(peer: &Peer, what: retained_ask::What) -> Result<retained_answer::What, RoundError> {
     let body = RetainedAsk { what: Some(what) }.encode_to_vec().into();
-    let answer = peer.pending_requests.ask(&peer.name, Kind::Retained, body, TIMEOUT).await?;
-    RetainedAnswer::decode(answer).ok().and_then(|answer| answer.what).ok_or(RoundError::Nonsense)
+    let answer = peer.pending_requests.request(&peer.name, Kind::Retained, body, TIMEOUT).await?;
+    RetainedAnswer::decode(answer).ok().and_then(|answer| answer.what).ok_or(RoundError::Invalid)
 }

@@ -21,7 +21,7 @@ const NORMAL_CLOSURE: [u8; 2] = 1000_u16.to_be_bytes();
 pub(super) struct WebSocket {
     stream: Box<dyn Stream>,
     input: BytesMut,
-    reading: Reading,
+    reading: ReadState,
     /// The unwritten rest of one frame.
     output: BytesMut,
     /// Only the latest ping needs an answer (RFC 6455, 5.5.3).
@@ -32,7 +32,7 @@ pub(super) struct WebSocket {
 }
 
 #[derive(Clone, Copy)]
-enum Reading {
+enum ReadState {
     Header,
     /// With the number of bytes that are left, which is not 0.
     Payload(u64),
@@ -49,7 +49,7 @@ impl WebSocket {
         Self {
             stream,
             input,
-            reading: Reading::Header,
+            reading: ReadState::Header,
             output,
             pong: None,
             blocked_writer: None,
@@ -108,7 +108,7 @@ impl WebSocket {
         match header.opcode {
             OpCode::Data(Data::Binary | Data::Continue) => {
                 self.input.advance(size);
-                self.reading = if length == 0 { Reading::Header } else { Reading::Payload(length) };
+                self.reading = if length == 0 { ReadState::Header } else { ReadState::Payload(length) };
             }
             OpCode::Data(_) => return Err(invalid("text, but MQTT needs binary frames")),
             OpCode::Control(_) if length > MAX_CONTROL_PAYLOAD => {
@@ -120,7 +120,7 @@ impl WebSocket {
                 let payload = self.input.split_to(length as usize);
                 match control {
                     Control::Ping => self.pong = Some(payload),
-                    Control::Close => self.reading = Reading::Closed,
+                    Control::Close => self.reading = ReadState::Closed,
                     _ => {}
                 }
             }
@@ -132,17 +132,17 @@ impl WebSocket {
     fn decode(&mut self, buf: &mut ReadBuf<'_>) -> io::Result<()> {
         while buf.remaining() > 0 && !self.input.is_empty() {
             match self.reading {
-                Reading::Header => {
+                ReadState::Header => {
                     if !self.parse_header()? {
                         break;
                     }
                 }
-                Reading::Closed => break,
-                Reading::Payload(left) => {
+                ReadState::Closed => break,
+                ReadState::Payload(left) => {
                     let count = left.min(self.input.len().min(buf.remaining()) as u64);
                     buf.put_slice(&self.input[..count as usize]);
                     self.input.advance(count as usize);
-                    self.reading = if count == left { Reading::Header } else { Reading::Payload(left - count) };
+                    self.reading = if count == left { ReadState::Header } else { ReadState::Payload(left - count) };
                 }
             }
         }
@@ -157,7 +157,7 @@ impl AsyncRead for WebSocket {
             let decoded = self.decode(buf);
             self.send_for_reader(cx);
             // An invalid frame stays in the input, so the next read reports it.
-            if buf.filled().len() > before || buf.remaining() == 0 || matches!(self.reading, Reading::Closed) {
+            if buf.filled().len() > before || buf.remaining() == 0 || matches!(self.reading, ReadState::Closed) {
                 return Poll::Ready(Ok(()));
             }
             decoded?;
@@ -165,7 +165,7 @@ impl AsyncRead for WebSocket {
             let mut chunk = ReadBuf::uninit(&mut chunk);
             ready!(Pin::new(&mut self.stream).poll_read(cx, &mut chunk))?;
             match chunk.filled() {
-                [] => self.reading = Reading::Closed,
+                [] => self.reading = ReadState::Closed,
                 bytes => self.input.extend_from_slice(bytes),
             }
         }

@@ -10,8 +10,8 @@ use tokio::time::{Instant, sleep_until};
 use crate::listener::Connected;
 use crate::worker::handle::Handle;
 use crate::worker::parts::client_log::refusal::Refusal;
-use crate::worker::parts::rule_runner::RULE;
-use crate::worker::settings::own_queues::DEAD_LETTERS;
+use crate::worker::parts::rule_runner::RULE_CLIENT_ID;
+use crate::worker::settings::custom_queues::DEAD_LETTERS;
 
 /// Minimum time from CONNECT to the refusal of a wrong password. It exceeds the time of the password check, and so
 /// hides whether the user exists.
@@ -21,7 +21,7 @@ const REFUSAL_DELAY: Duration = Duration::from_millis(250);
 ///
 /// # Errors
 /// The address is banned. The client gets no answer, because it does not speak MQTT yet.
-pub(crate) fn address(shard: &Handle, connected: &Connected) -> Result<(), Option<String>> {
+pub(crate) fn check_address(shard: &Handle, connected: &Connected) -> Result<(), Option<String>> {
     let shard = shard.borrow();
     let Some(ban) = shard.policy().ban_of_address(connected.peer().ip()) else { return Ok(()) };
     shard.counters().inc(Metric::ClientsBanned);
@@ -32,14 +32,18 @@ pub(crate) fn address(shard: &Handle, connected: &Connected) -> Result<(), Optio
 ///
 /// # Errors
 /// Returns the answer for the client, and the cause for the log.
-pub(crate) fn pass(shard: &Handle, connected: &Connected, client: &Negotiated) -> Result<(), (Refusal, String)> {
+pub(crate) fn check_connect(
+    shard: &Handle,
+    connected: &Connected,
+    client: &Negotiated,
+) -> Result<(), (Refusal, String)> {
     if connected.through().is_of_bridges() {
         return Ok(());
     }
     if client.client_id.starts_with("$bridge/") && client.client_id.ends_with(DEAD_LETTERS) {
         return Err((ReasonCode::NotAuthorized.into(), "the client id is that of a dead-letter queue".to_owned()));
     }
-    if *client.client_id == *RULE {
+    if *client.client_id == *RULE_CLIENT_ID {
         return Err((ReasonCode::NotAuthorized.into(), "the client id is that of rules".to_owned()));
     }
     let shard = shard.borrow();

@@ -16,64 +16,64 @@ use tokio::time::{Instant, sleep_until};
 use crate::transport::Transport;
 use crate::worker::connect::refuse::refuse;
 use crate::worker::handle::Handle;
-use crate::worker::mailbox::new_connections::{Client, Handover};
-use crate::worker::parts::client_log::{ANOTHERS, Caller, REVOKED};
-use crate::worker::parts::takeover::claims::By;
+use crate::worker::mailbox::new_connections::{AuthenticatedClient, Handover};
+use crate::worker::parts::client_log::{ClientInfo, FOREIGN_SESSION, REVOKED};
+use crate::worker::parts::takeover::claims::ClaimKind;
 use crate::worker::shared::Shared;
-use crate::worker::transfer::claiming::Claiming;
-use crate::worker::transfer::queue::{InProgress, NotAdmitted};
+use crate::worker::transfer::claiming::ActiveClaim;
+use crate::worker::transfer::queue::{ConnectPermit, NotAdmitted};
 use crate::worker::transfer::{queue, replicated, resume, shared_store, unreplicated};
 
 /// The shortest pause between two attempts of a CONNECT.
 const RETRY_DELAY: Duration = Duration::from_millis(100);
-const CLAIMED: &str = "another node has claimed its client id at the same time";
+const CLAIMED_BY_PEER: &str = "another node has claimed its client id at the same time";
 const ABANDONED: &str = "it closed its connection while it waited for its session";
 const NEEDS_LOGIN: &str = "its listener requires a login since a reload";
 
-pub(crate) async fn arrive(shard: Handle, handover: Handover) {
+pub(crate) async fn attach_handover(shard: Handle, handover: Handover) {
     if let Ok(transport) = handover.transport.attach() {
         attach(shard, transport, handover.client).await;
     }
 }
 
-pub(crate) async fn attach(shard: Handle, transport: Transport, client: Client) {
-    let Client { mut negotiated, rest, mut connected, identity } = client;
+pub(crate) async fn attach(shard: Handle, transport: Transport, client: AuthenticatedClient) {
+    let AuthenticatedClient { mut negotiated, unread: rest, mut connected, identity } = client;
     let (recipient, client_id) = (negotiated.recipient(), negotiated.client_id.clone());
-    let caller = || Caller::of(&connected, &client_id, negotiated.username.as_deref());
-    let denied = || Caller { cause: Some(ANOTHERS), ..caller() };
+    let caller = || ClientInfo::new(&connected, &client_id, negotiated.username.as_deref());
+    let denied = || ClientInfo { cause: Some(FOREIGN_SESSION), ..caller() };
     // Check before claiming: a refused client must not take the id from its owner.
-    let unavailable = || Some((ReasonCode::ServerUnavailable, Some(shard.borrow().unavailability(&connected)?)));
+    let unavailable = || Some((ReasonCode::ServerUnavailable, Some(shard.borrow().unavailable_cause(&connected)?)));
     let revoked = connected.is_revoked(&transport).then_some((ReasonCode::NotAuthorized, Some(REVOKED)));
-    let refusal = revoked.or_else(|| shard.borrow().refusal(&client_id, &identity)).or_else(unavailable);
+    let refusal = revoked.or_else(|| shard.borrow().connect_refusal(&client_id, &identity)).or_else(unavailable);
     if let Some((reason, cause)) = refusal {
-        return refuse(&shard, transport, recipient, Caller { cause, ..caller() }, &reason.into()).await;
+        return refuse(&shard, transport, recipient, ClientInfo { cause, ..caller() }, &reason.into()).await;
     }
     // A new user must not get the session of a deleted user with the same name.
     negotiated.clean_start |= shard.borrow().has_former_session(&client_id);
-    let (taken, in_progress) = match take_in_time(&shard, &transport, &negotiated, &identity).await {
+    let (taken, in_progress) = match claim_with_retry(&shard, &transport, &negotiated, &identity).await {
         Ok(taken) => taken,
         Err(cause) => {
-            let caller = Caller { cause: Some(cause), ..caller() };
+            let caller = ClientInfo { cause: Some(cause), ..caller() };
             return refuse(&shard, transport, recipient, caller, &ReasonCode::ServerUnavailable.into()).await;
         }
     };
-    let Taken { granted, place, entrusted, ended } = taken;
+    let ClaimOutcome { granted, new_sid: place, will_epoch: entrusted, ownership: ended } = taken;
     let Ok(grant) = granted else {
         // On another node, the client id belongs to another user's session.
         return refuse(&shard, transport, recipient, denied(), &ReasonCode::NotAuthorized.into()).await;
     };
-    let given_up = || withdraw(&shard, &client_id, entrusted);
+    let given_up = || withdraw_will(&shard, &client_id, entrusted);
     // With replicas, the session may be in an offline store. A release would tell the registrar that it has ended.
     let is_elsewhere = place.is_err() && (grant.previous.is_some() || in_progress.is_some());
     if let Err(loss) = ended {
         // Another node got the client id after the grant. This connection has lost, and the local session moves to that
         // node.
         given_up();
-        shard.borrow_mut().superseded(&client_id, loss, oneshot::channel().0);
+        shard.borrow_mut().handle_superseded(&client_id, loss, oneshot::channel().0);
         // After a change of the view, the winner may be the session's former node and not another connection.
         if in_progress.is_some() {
             drop(in_progress);
-            let caller = Caller { cause: Some(CLAIMED), ..caller() };
+            let caller = ClientInfo { cause: Some(CLAIMED_BY_PEER), ..caller() };
             refuse(&shard, transport, recipient, caller, &ReasonCode::ServerUnavailable.into()).await;
         }
         return;
@@ -88,19 +88,20 @@ pub(crate) async fn attach(shard: Handle, transport: Transport, client: Client) 
             given_up();
             shard.borrow_mut().return_claim(&client_id, grant.epoch, is_elsewhere);
             let error = error.to_string();
-            let caller = Caller { cause: Some(&error), ..caller() };
+            let caller = ClientInfo { cause: Some(&error), ..caller() };
             return refuse(&shard, transport, recipient, caller, &ReasonCode::ServerUnavailable.into()).await;
         }
     };
     let tenant = connected.through().config.tenant.clone();
     connected.follow_reload(); // a reload reaches only the connections that have a session
     let needs_login = shard.borrow().policy().needs_login(&identity, connected.allows_anonymous());
-    let objection = shard.borrow().objection(&client_id, &identity).or(needs_login.then_some(NEEDS_LOGIN));
+    let objection = shard.borrow().client_id_conflict(&client_id, &identity).or(needs_login.then_some(NEEDS_LOGIN));
     let objection = objection.or_else(|| connected.is_revoked(&transport).then_some(REVOKED));
     if objection.is_some() {
         given_up(); // another CONNECT, a reload or a revocation came in between
         shard.borrow_mut().return_claim(&client_id, grant.epoch, is_elsewhere);
-        let caller = Caller { cause: objection, ..Caller::of(&connected, &client_id, negotiated.username.as_deref()) };
+        let caller =
+            ClientInfo { cause: objection, ..ClientInfo::new(&connected, &client_id, negotiated.username.as_deref()) };
         return refuse(&shard, transport, recipient, caller, &ReasonCode::NotAuthorized.into()).await;
     }
     let attached = {
@@ -111,34 +112,34 @@ pub(crate) async fn attach(shard: Handle, transport: Transport, client: Client) 
     match attached {
         Some(slot) => {
             shard.borrow().shared().access.note_connect(&tenant, &client_id);
-            shard.borrow_mut().begin(slot, &rest);
+            shard.borrow_mut().start_reading(slot, &rest);
         }
         None => given_up(),
     }
 }
 
-struct Taken {
+struct ClaimOutcome {
     granted: Result<Grant, Refusal>,
     /// The session's number in the store, if the session is new.
-    place: Result<Option<Sid>, StoreError>,
+    new_sid: Result<Option<Sid>, StoreError>,
     /// The epoch under which another node holds the will, or 0.
-    entrusted: Epoch,
+    will_epoch: Epoch,
     /// An error if another node has got the client id meanwhile.
-    ended: Result<(), Loss>,
+    ownership: Result<(), Loss>,
 }
 
 /// With replicas, a node that has just failed makes an attempt fail. The CONNECT then waits for the failover, up to
 /// `mqtt.connect_timeout`. An error is the cause of the refusal.
-async fn take_in_time(
+async fn claim_with_retry(
     shard: &Handle,
     transport: &Transport,
     negotiated: &Negotiated,
     identity: &Identity,
-) -> Result<(Taken, Option<InProgress>), &'static str> {
+) -> Result<(ClaimOutcome, Option<ConnectPermit>), &'static str> {
     let is_persistent = (!negotiated.clean_start && !negotiated.is_assigned) || negotiated.session_expiry > 0;
-    let is_alone = |shared: &Shared| !shared.settings.has_replicas && shared.elsewhere.is_alone();
+    let is_alone = |shared: &Shared| !shared.settings.has_replicas && shared.cluster.is_alone();
     if !is_persistent || is_alone(&shard.borrow().shared()) {
-        return Ok((take(shard, negotiated, identity, false).await, None));
+        return Ok((claim_session(shard, negotiated, identity, false).await, None));
     }
     let began = Instant::now();
     let until = began + shard.borrow().shared().settings.connect_timeout;
@@ -148,72 +149,78 @@ async fn take_in_time(
         if began.elapsed() >= RETRY_DELAY && transport.is_abandoned() {
             return Err(ABANDONED);
         }
-        let taken = take(shard, negotiated, identity, in_progress.is_replicated).await;
+        let taken = claim_session(shard, negotiated, identity, in_progress.is_replicated).await;
         if !in_progress.is_replicated {
             return Ok((taken, None));
         }
         let is_silent = taken.granted == Err(Refusal::Silent);
-        let has_failed = is_silent || matches!(taken.place, Err(StoreError::Unavailable(_))) && taken.ended.is_ok();
+        let has_failed =
+            is_silent || matches!(taken.new_sid, Err(StoreError::Unavailable(_))) && taken.ownership.is_ok();
         let may_pass = matches!(shard.borrow().shared().forward.service(), Service::Serving | Service::Paused);
         in_progress.has_failed = has_failed && may_pass;
         // The pause grows, so that late answers do not multiply the claims.
         let again = Instant::now() + RETRY_DELAY.max(began.elapsed() / 4);
         if !in_progress.has_failed || again >= until {
             shard.borrow().counters().add(Metric::NoQuorumRefused, is_silent.into());
-            return (!is_silent).then_some((taken, Some(in_progress))).ok_or(NotAdmitted::OutOfReach.cause());
+            return (!is_silent).then_some((taken, Some(in_progress))).ok_or(NotAdmitted::NoQuorum.cause());
         }
         drop(in_progress);
         sleep_until(again).await;
     }
 }
 
-async fn take(shard: &Handle, negotiated: &Negotiated, identity: &Identity, is_replicated: bool) -> Taken {
+async fn claim_session(
+    shard: &Handle,
+    negotiated: &Negotiated,
+    identity: &Identity,
+    is_replicated: bool,
+) -> ClaimOutcome {
     let (shared, claim) = {
         let shard = shard.borrow();
-        (shard.shared().clone(), Claim { needs_registrar: is_replicated, ..shard.claim(negotiated, identity) })
+        (shard.shared().clone(), Claim { needs_registrar: is_replicated, ..shard.new_claim(negotiated, identity) })
     };
-    let (mut claiming, mut granted) = Claiming::ask(shard, claim.clone(), By::Client).await;
+    let (mut claiming, mut granted) = ActiveClaim::request(shard, claim.clone(), ClaimKind::Client).await;
     let mut place = match &mut granted {
-        Ok(grant) => settle(shard, negotiated, claim, grant, &mut claiming).await,
+        Ok(grant) => prepare_session(shard, negotiated, claim, grant, &mut claiming).await,
         Err(_) => Ok(None),
     };
     let entrusted = match (&granted, &place) {
-        (Ok(grant), Ok(_)) => entrust(shard, negotiated, identity, grant.epoch).await,
+        (Ok(grant), Ok(_)) => replicate_will(shard, negotiated, identity, grant.epoch).await,
         _ => Epoch::default(),
     };
     if let (Some(store), Ok(None)) = (&shared.store, &place)
         && entrusted != Epoch::default()
     {
         // Meanwhile, the session may have ended, or lost its connection and unloaded its message bodies.
-        place = resume::ready(shard, store, negotiated, entrusted).await;
+        place = resume::prepare(shard, store, negotiated, entrusted).await;
     }
     let ended = claiming.end(granted.as_ref().ok().map(|grant| grant.epoch));
-    Taken { granted, place, entrusted, ended }
+    ClaimOutcome { granted, new_sid: place, will_epoch: entrusted, ownership: ended }
 }
 
 /// Replicates the will to another node before CONNACK. Returns the epoch of that will, or 0.
-async fn entrust(shard: &Handle, negotiated: &Negotiated, identity: &Identity, epoch: Epoch) -> Epoch {
+async fn replicate_will(shard: &Handle, negotiated: &Negotiated, identity: &Identity, epoch: Epoch) -> Epoch {
     let (will, elsewhere) = {
         let shard = shard.borrow();
-        (shard.to_entrust(negotiated, identity, epoch), shard.shared().elsewhere.clone())
+        (shard.will_to_replicate(negotiated, identity, epoch), shard.shared().cluster.clone())
     };
     let Some(will) = will else { return Epoch::default() };
     elsewhere.entrust(will).await;
     epoch
 }
 
-fn withdraw(shard: &Handle, client_id: &Arc<str>, entrusted: Epoch) {
+fn withdraw_will(shard: &Handle, client_id: &Arc<str>, entrusted: Epoch) {
     if entrusted != Epoch::default() {
-        shard.borrow().shared().elsewhere.withdraw(client_id, entrusted);
+        shard.borrow().shared().cluster.withdraw(client_id, entrusted);
     }
 }
 
-async fn settle(
+async fn prepare_session(
     shard: &Handle,
     negotiated: &Negotiated,
     claim: Claim,
     grant: &mut Grant,
-    claiming: &mut Claiming,
+    claiming: &mut ActiveClaim,
 ) -> Result<Option<Sid>, StoreError> {
     let (store, is_far_behind) = {
         let shard = shard.borrow();
@@ -227,9 +234,9 @@ async fn settle(
         // Clients that need nothing from the store may still connect.
         Some(_) if negotiated.session_expiry > 0 && is_far_behind => Err(StoreError::Full),
         Some(store) if store.caps().is_shared => {
-            shared_store::ready(shard, &store, negotiated, claim, grant, claiming).await
+            shared_store::prepare(shard, &store, negotiated, claim, grant, claiming).await
         }
-        Some(store) if claim.needs_registrar => replicated::ready(shard, &store, negotiated, grant).await,
-        store => unreplicated::ready(shard, store.as_ref(), negotiated, grant).await,
+        Some(store) if claim.needs_registrar => replicated::prepare(shard, &store, negotiated, grant).await,
+        store => unreplicated::prepare(shard, store.as_ref(), negotiated, grant).await,
     }
 }

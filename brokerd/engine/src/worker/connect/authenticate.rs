@@ -3,7 +3,7 @@
 
 use std::sync::Arc;
 
-use brokerd_access::auth::{Credentials, Mechanism, Proven, Step};
+use brokerd_access::auth::{Authenticated, Credentials, Mechanism, Step};
 use brokerd_base::metrics::Metric;
 use brokerd_config::Authenticator;
 use mqtt::codec::{Limits, Violation};
@@ -15,34 +15,34 @@ use tokio::time::{Instant, timeout_at};
 use crate::listener::Connected;
 use crate::transport::Transport;
 use crate::worker::connect::admission;
-use crate::worker::connect::greet::is_servable;
-use crate::worker::connect::greeting::{Greeting, Unread};
+use crate::worker::connect::handshake::connack_fits;
+use crate::worker::connect::reader::{PacketReader, ReadError};
 use crate::worker::handle::Handle;
 use crate::worker::parts::client_log::refusal::Refusal;
 use crate::worker::shard::Shard;
 
-pub(crate) struct Applicant<'a> {
+pub(crate) struct AuthExchange<'a> {
     pub(crate) transport: &'a Transport,
     pub(crate) connected: &'a Connected,
-    pub(crate) greeting: &'a mut Greeting,
+    pub(crate) reader: &'a mut PacketReader,
     pub(crate) limits: Limits,
     pub(crate) negotiated: &'a mut Negotiated,
     pub(crate) deadline: Instant,
 }
 
-impl Applicant<'_> {
+impl AuthExchange<'_> {
     /// Runs the authentication exchange. Until CONNACK, the client may send only AUTH and DISCONNECT, one packet at a
     /// time. Bytes after its last AUTH packet stay in the buffer.
     ///
     /// # Errors
     /// Returns the refusal to send, or `None` to close without an answer.
-    pub(crate) async fn prove(
+    pub(crate) async fn run(
         &mut self,
         shard: &Handle,
         mechanism: &dyn Mechanism,
         who: Credentials,
         mut data: Option<Box<[u8]>>,
-    ) -> Result<Proven, Option<Refusal>> {
+    ) -> Result<Authenticated, Option<Refusal>> {
         let limit = self.negotiated.maximum_packet_size;
         let mut exchange = Authentication::begin(mechanism.method().into(), data.as_deref(), Time::default());
         let mut conversation = mechanism.begin_with(who);
@@ -51,7 +51,8 @@ impl Applicant<'_> {
             if let Some(name) = conversation.claims().filter(|name| self.negotiated.username.as_deref() != Some(*name))
             {
                 self.negotiated.username = Some(name.into());
-                admission::pass(shard, self.connected, self.negotiated).map_err(|(refusal, _)| Some(refusal))?;
+                admission::check_connect(shard, self.connected, self.negotiated)
+                    .map_err(|(refusal, _)| Some(refusal))?;
             }
             match step.map_err(|_| refusal(ReasonCode::ServerBusy))? {
                 Step::Continue(question) => {
@@ -67,20 +68,20 @@ impl Applicant<'_> {
                 Step::Failure => return Err(refusal(ReasonCode::NotAuthorized)),
                 Step::Denied(denied) => return Err(refusal(denied.reason())),
             }
-            let answer = timeout_at(self.deadline, self.answer(shard, &mut exchange)).await;
+            let answer = timeout_at(self.deadline, self.read_auth(shard, &mut exchange)).await;
             data = answer.map_err(|_| refusal(ReasonCode::NotAuthorized))??;
         }
     }
 
-    fn succeed(&mut self, proven: Proven, data: Option<Box<[u8]>>) -> Result<Proven, Option<Refusal>> {
+    fn succeed(&mut self, proven: Authenticated, data: Option<Box<[u8]>>) -> Result<Authenticated, Option<Refusal>> {
         self.negotiated.authentication_data = data;
         if let Some(name) = proven.principal.name() {
             self.negotiated.username = Some(name.into()); // not the user name of the CONNECT, which may differ
         }
-        if is_servable(self.negotiated) { Ok(proven) } else { Err(None) }
+        if connack_fits(self.negotiated) { Ok(proven) } else { Err(None) }
     }
 
-    async fn answer(
+    async fn read_auth(
         &mut self,
         shard: &Handle,
         exchange: &mut Authentication,
@@ -89,10 +90,10 @@ impl Applicant<'_> {
             shard.borrow().counters().inc(Metric::ProtocolErrors);
             refusal(violation)
         };
-        let read = self.greeting.read(shard, self.transport, Some(Version::V5), &self.limits, may_come).await;
+        let read = self.reader.read(shard, self.transport, Some(Version::V5), &self.limits, check_packet_type).await;
         let packet = read.map_err(|unread| match unread {
-            Unread::Violated(violation) => violated(violation),
-            Unread::Broken(_) | Unread::Gone => None,
+            ReadError::Protocol(violation) => violated(violation),
+            ReadError::Transport(_) | ReadError::Closed => None,
         })?;
         shard.borrow().counters().inc(Metric::PacketsReceived);
         match codec::decode(Version::V5, packet, &self.limits).map_err(violated)? {
@@ -115,11 +116,15 @@ fn refusal(why: impl Into<Refusal>) -> Option<Refusal> {
 }
 
 /// Checks the first byte, so that a wrong packet is refused without waiting for the rest [MQTT-3.1.2-30].
-fn may_come(first: u8) -> Result<(), Violation> {
+fn check_packet_type(first: u8) -> Result<(), Violation> {
     if matches!(first >> 4, 14 | 15) { Ok(()) } else { Err(Violation::BeforeConnack) }
 }
 
-pub(crate) fn mechanism(shard: &Shard, sources: &[Authenticator], method: &str) -> Result<Arc<dyn Mechanism>, Refusal> {
+pub(crate) fn find_mechanism(
+    shard: &Shard,
+    sources: &[Authenticator],
+    method: &str,
+) -> Result<Arc<dyn Mechanism>, Refusal> {
     let found = shard.shared().access.mechanism(method).filter(|mechanism| mechanism.is_of(sources)).cloned();
     found.ok_or_else(|| Violation::AuthMethodRefused.into()) // [MQTT-4.12.0-1]
 }

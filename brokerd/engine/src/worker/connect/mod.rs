@@ -3,9 +3,9 @@
 pub(crate) mod admission;
 pub(crate) mod attach;
 pub(crate) mod authenticate;
-pub(crate) mod greet;
-pub(crate) mod greeting;
-pub(crate) mod parting;
+pub(crate) mod handshake;
+pub(crate) mod linger;
+pub(crate) mod reader;
 pub(crate) mod refuse;
 pub(crate) mod tls;
 pub(crate) mod transport_layers;

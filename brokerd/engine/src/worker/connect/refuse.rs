@@ -8,14 +8,20 @@ use mqtt::{ReasonCode, codec};
 use tokio::time::timeout;
 
 use crate::transport::Transport;
-use crate::worker::connect::parting::close_without_session;
+use crate::worker::connect::linger::close_without_session;
 use crate::worker::handle::Handle;
 use crate::worker::parts::client_log::refusal::Refusal;
-use crate::worker::parts::client_log::{Caller, REFUSED};
+use crate::worker::parts::client_log::{ClientInfo, REFUSED};
 
 /// Refuses a client, logs the reason, and closes the connection. The answer is one small packet into an empty socket
 /// buffer, so a short timeout is enough.
-pub(crate) async fn refuse(shard: &Handle, transport: Transport, to: Recipient, caller: Caller<'_>, refusal: &Refusal) {
+pub(crate) async fn refuse(
+    shard: &Handle,
+    transport: Transport,
+    to: Recipient,
+    caller: ClientInfo<'_>,
+    refusal: &Refusal,
+) {
     let reason = refusal.reason;
     let connack = ConnAck { reason_string: Some(&refusal.text), ..ConnAck::new(reason, false) };
     let mut answer = Vec::new();
@@ -28,7 +34,7 @@ pub(crate) async fn refuse(shard: &Handle, transport: Transport, to: Recipient, 
             let why = caller.cause.unwrap_or(&refusal.text);
             shard.log().report_wrong_login(caller, why);
         }
-        shard.log().write(REFUSED, caller, &refusal.text);
+        shard.log().log_refusal(REFUSED, caller, &refusal.text);
     }
     let _ = timeout(Duration::from_secs(1), transport.write_all(&answer)).await;
     close_without_session(shard, transport);

@@ -15,7 +15,7 @@ use crate::worker::parts::intake::PreConnectMemory;
 ///
 /// # Errors
 /// Returns the problem, or `None` if the client disconnected without sending anything, as port checks do.
-pub(crate) async fn shake_hands(
+pub(crate) async fn run_handshake(
     shard: &Handle,
     transport: &Transport,
     listener: &Listener,
@@ -31,7 +31,7 @@ pub(crate) async fn shake_hands(
             tokio::task::yield_now().await;
             transport.shake_hands()?;
             drop(place);
-            pre_connect_memory.hold(transport.held());
+            pre_connect_memory.set_size(transport.held());
             shard.borrow_mut().close_oldest_partials();
         }
         Ok(())

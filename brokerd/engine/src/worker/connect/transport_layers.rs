@@ -7,14 +7,14 @@ use mqtt::codec;
 
 use crate::listener::Connected;
 use crate::transport::proxy::Header;
-use crate::transport::{NoUpgrade, StdSocket, Transport, proxy};
+use crate::transport::{RefusedUpgrade, StdSocket, Transport, proxy};
 use crate::worker::connect::admission;
-use crate::worker::connect::greet::limits_before_connack;
-use crate::worker::connect::greeting::{Greeting, Unread};
-use crate::worker::connect::parting::close_without_session;
-use crate::worker::connect::tls::shake_hands;
+use crate::worker::connect::handshake::limits_before_connack;
+use crate::worker::connect::linger::close_without_session;
+use crate::worker::connect::reader::{PacketReader, ReadError};
+use crate::worker::connect::tls::run_handshake;
 use crate::worker::handle::Handle;
-use crate::worker::parts::client_log::{Caller, limit_texts};
+use crate::worker::parts::client_log::{ClientInfo, limit_texts};
 use crate::worker::parts::intake::PreConnectMemory;
 
 /// Sets up each layer on top of the previous one. Bytes that one layer read too far are passed to the next.
@@ -26,7 +26,7 @@ pub(crate) async fn set_up_layers(
     socket: StdSocket,
     connected: &mut Connected,
     mut pre_connect_memory: PreConnectMemory,
-) -> Result<(Transport, Greeting), Option<String>> {
+) -> Result<(Transport, PacketReader), Option<String>> {
     let listener = connected.through().clone();
     let mut transport = Transport::plain(socket).map_err(|error| Some(error.to_string()))?;
     let mut early = Vec::new();
@@ -34,10 +34,10 @@ pub(crate) async fn set_up_layers(
         early = read_proxy_header(shard, &transport, connected).await?;
     }
     if let Some(config) = listener.tls() {
-        admission::address(shard, connected)?;
+        admission::check_address(shard, connected)?;
         let secured = transport.secured(config, std::mem::take(&mut early));
         transport = secured.map_err(|error| Some(error.to_string()))?;
-        if let Err(why) = shake_hands(shard, &transport, &listener, &mut pre_connect_memory).await {
+        if let Err(why) = run_handshake(shard, &transport, &listener, &mut pre_connect_memory).await {
             close_without_session(shard, transport); // after the alert with the reason
             if let Some(why) = why.as_ref().filter(|why| why.kind() == ErrorKind::PermissionDenied) {
                 shard.borrow().log().report_bad_certificate(connected, why);
@@ -53,25 +53,25 @@ pub(crate) async fn set_up_layers(
         let upgraded = transport.upgraded(path, pages, most, std::mem::take(&mut early)).await;
         transport = upgraded.map_err(|refused| {
             shard.borrow().counters().inc(Metric::WebSocketRefused);
-            let NoUpgrade { transport, why } = refused?;
+            let RefusedUpgrade { transport, why } = refused?;
             close_without_session(shard, transport);
             Some(format!("WebSocket upgrade: {why}"))
         })?;
     }
-    let mut greeting = Greeting::new(&early, pre_connect_memory);
+    let mut greeting = PacketReader::new(&early, pre_connect_memory);
     let limits = limits_before_connack(shard, connected);
     let read = greeting.read(shard, &transport, None, &limits, |_| Ok(())).await.map(drop);
     let why = match read {
         Ok(()) => return Ok((transport, greeting)),
-        Err(Unread::Gone) => return Err(None),
-        Err(Unread::Broken(error)) => error.to_string(),
-        Err(Unread::Violated(violation)) => {
+        Err(ReadError::Closed) => return Err(None),
+        Err(ReadError::Transport(error)) => error.to_string(),
+        Err(ReadError::Protocol(violation)) => {
             let shard = shard.borrow();
             shard.counters().inc(Metric::ProtocolErrors);
             let settings = &shard.shared().settings;
-            let limit = limit_texts::of_packet(violation, greeting.rest(), None, &limits, settings, &listener);
+            let limit = limit_texts::packet_limit(violation, greeting.rest(), None, &limits, settings, &listener);
             if let Some(limit) = &limit {
-                shard.log().report_limit(Caller::at(&listener, connected.peer()), limit);
+                shard.log().report_limit(ClientInfo::from_address(&listener, connected.peer()), limit);
             }
             match greeting.rest() {
                 [0x16, 3, ..] => format!("{violation}: the client uses TLS, but this listener does not"),

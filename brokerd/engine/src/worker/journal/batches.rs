@@ -11,7 +11,7 @@ use crate::worker::journal::transaction::Transaction;
 
 /// Minimum payload for storing a body once for several sessions. Smaller messages are stored inline, because a separate
 /// record costs more.
-const WORTH_SHARING: usize = 64;
+const MIN_SHARED_PAYLOAD: usize = 64;
 
 /// The changes of one turn, and everything that waits for them.
 #[derive(Default)]
@@ -33,7 +33,7 @@ impl Changes {
     }
 }
 
-pub(crate) struct Kept {
+pub(crate) struct CommitResult {
     pub(crate) number: u64,
     pub(crate) result: Result<Outcome, StoreError>,
     /// Confirmations for other workers and nodes that are still open.
@@ -41,7 +41,7 @@ pub(crate) struct Kept {
     /// Transactions with refused operations.
     pub(crate) transactions: Vec<Arc<Transaction>>,
     /// Receipts of QoS 2 messages that are not stored yet, because the store refused a queue entry.
-    pub(crate) unreceived: Vec<Op>,
+    pub(crate) deferred_ops: Vec<Op>,
 }
 
 /// Confirmations of deliveries that are stored locally but not replicated, because the node has no quorum. A refusal
@@ -60,7 +60,7 @@ impl Drop for UnreplicatedReceipts {
     }
 }
 
-pub(crate) struct Ready {
+pub(crate) struct ReadyBatch {
     pub(crate) number: u64,
     pub(crate) batch: Batch,
     /// Transactions that must reach the store before this batch, and are confirmed with it.
@@ -86,7 +86,7 @@ pub(crate) fn are_plain_messages(ops: &[Op]) -> bool {
 pub(crate) fn share_bodies(ops: &mut Vec<Op>) {
     let mut copies: HashMap<MessageId, usize> = HashMap::default();
     for op in &*ops {
-        if let Some(message) = shareable(op) {
+        if let Some(message) = shareable_id(op) {
             *copies.entry(message).or_default() += 1;
         }
     }
@@ -96,7 +96,7 @@ pub(crate) fn share_bodies(ops: &mut Vec<Op>) {
     }
     let mut bodies = Vec::with_capacity(copies.len());
     for op in &mut *ops {
-        let Some(id) = shareable(op).filter(|id| copies.contains_key(id)) else { continue };
+        let Some(id) = shareable_id(op).filter(|id| copies.contains_key(id)) else { continue };
         let Op::Enqueue { entry: Entry { body, .. }, .. } = op else { continue };
         let size = match &*body {
             Body::Inline(message) => u32::try_from(message.heap_size()).unwrap_or(u32::MAX),
@@ -111,8 +111,8 @@ pub(crate) fn share_bodies(ops: &mut Vec<Op>) {
     ops.splice(0..0, bodies);
 }
 
-fn shareable(op: &Op) -> Option<MessageId> {
+fn shareable_id(op: &Op) -> Option<MessageId> {
     let Op::Enqueue { entry: Entry { body: Body::Inline(message), .. }, .. } = op else { return None };
-    let is_worth_it = message.payload().len() > WORTH_SHARING && message.id.sequence != 0;
+    let is_worth_it = message.payload().len() > MIN_SHARED_PAYLOAD && message.id.sequence != 0;
     is_worth_it.then_some(message.id)
 }

@@ -14,21 +14,21 @@ use store::{Op, Sid};
 use crate::worker::journal::batches::Changes;
 
 /// For how many milliseconds after the last delayed batch a worker expects another one.
-const EXPECTED: u64 = 20;
+const NEXT_BATCH_WINDOW: u64 = 20;
 /// The delay grows by at most this factor while writes are slow.
-const STRETCH: u64 = 8;
+const MAX_DELAY_FACTOR: u64 = 8;
 /// Without new writes, the average write time is halved after this many milliseconds.
 const HALF_LIFE: u64 = 2000;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Fate {
+enum AckState {
     /// The batch with this number has the message, and waits for its PUBACK.
     Awaited(u64),
     /// The operations on the message are not written. The last of them is its [`Op::Ack`].
     Acknowledged,
 }
 
-struct Delayed {
+struct DelayedBatch {
     changes: Changes,
     /// How many PUBACKs are missing.
     awaited: usize,
@@ -38,27 +38,27 @@ struct Delayed {
 #[derive(Default)]
 pub(crate) struct WriteDelay {
     /// By session and sequence number in its queue.
-    outcomes: HashMap<(Sid, u64), Fate>,
+    ack_states: HashMap<(Sid, u64), AckState>,
     /// The waiting batches, with consecutive numbers.
-    batches: VecDeque<Delayed>,
+    batches: VecDeque<DelayedBatch>,
     /// How many PUBACKs the batch of this turn waits for.
     awaited: usize,
     expected_until: Time,
     /// The batch whose write is measured, and since when.
     measured: Option<(u64, Time)>,
     /// The moving average of the duration of writes, in eighths of a millisecond, and when it was measured.
-    duration: (u64, Time),
+    write_time: (u64, Time),
 }
 
 impl WriteDelay {
     /// How many milliseconds a batch waits: `configured`, or about the time to write a message and its deletion. On a
     /// busy machine, subscribers answer late. With a fixed delay, the writes would then keep the machine busy.
-    pub(crate) fn length(&self, now: Time, configured: u64) -> u64 {
-        (self.write_duration(now) / 4).clamp(configured, STRETCH * configured)
+    pub(crate) fn current_delay(&self, now: Time, configured: u64) -> u64 {
+        (self.write_duration(now) / 4).clamp(configured, MAX_DELAY_FACTOR * configured)
     }
 
     fn write_duration(&self, now: Time) -> u64 {
-        self.duration.0 >> (now.since(self.duration.1) / HALF_LIFE).min(63)
+        self.write_time.0 >> (now.since(self.write_time.1) / HALF_LIFE).min(63)
     }
 
     pub(crate) fn write_begins(&mut self, batch: u64, now: Time) {
@@ -69,21 +69,21 @@ impl WriteDelay {
         if let Some((_, since)) = self.measured.take_if(|(measured, _)| *measured <= batch) {
             // Cap the sample, so that an outage does not raise the average for minutes.
             let took = now.since(since).min(100);
-            self.duration = (self.write_duration(now) * 3 / 4 + took * 2, now);
+            self.write_time = (self.write_duration(now) * 3 / 4 + took * 2, now);
         }
     }
 
     /// Makes the batch of this turn wait for the PUBACK of one of its messages.
-    pub(crate) fn expect(&mut self, sid: Sid, seq: u64, batch: u64) {
-        self.outcomes.insert((sid, seq), Fate::Awaited(batch));
+    pub(crate) fn expect_ack(&mut self, sid: Sid, seq: u64, batch: u64) {
+        self.ack_states.insert((sid, seq), AckState::Awaited(batch));
         self.awaited += 1;
     }
 
     /// Records that no session needs this message any more. Returns whether that saves its write. The caller adds the
     /// [`Op::Ack`] in any case.
     pub(crate) fn acknowledge(&mut self, sid: Sid, seq: u64) -> bool {
-        let Some(fate) = self.outcomes.get_mut(&(sid, seq)) else { return false };
-        let Fate::Awaited(number) = std::mem::replace(fate, Fate::Acknowledged) else { return false };
+        let Some(fate) = self.ack_states.get_mut(&(sid, seq)) else { return false };
+        let AckState::Awaited(number) = std::mem::replace(fate, AckState::Acknowledged) else { return false };
         let first = self.batches.front().map_or(number, |first| first.changes.number);
         let batch = usize::try_from(number - first).ok().and_then(|place| self.batches.get_mut(place));
         *batch.map_or(&mut self.awaited, |batch| &mut batch.awaited) -= 1;
@@ -106,32 +106,36 @@ impl WriteDelay {
 
     /// Queues the batch of this turn.
     pub(crate) fn push(&mut self, changes: Changes, now: Time, configured: u64) {
-        self.expected_until = now.after_millis(EXPECTED);
+        self.expected_until = now.after_millis(NEXT_BATCH_WINDOW);
         let awaited = std::mem::take(&mut self.awaited);
-        self.batches.push_back(Delayed { changes, awaited, until: now.after_millis(self.length(now, configured)) });
+        self.batches.push_back(DelayedBatch {
+            changes,
+            awaited,
+            until: now.after_millis(self.current_delay(now, configured)),
+        });
     }
 
     /// The first batch, if it has all its PUBACKs or has waited long enough.
     pub(crate) fn pop(&mut self, now: Time) -> Option<Changes> {
         let mut changes = self.batches.pop_front_if(|first| first.awaited == 0 || first.until <= now)?.changes;
-        self.strike_out(&mut changes.ops);
+        self.remove_acked_ops(&mut changes.ops);
         Some(changes)
     }
 
     /// Removes the operations on acknowledged messages. The other messages are written now, and deleted later.
-    pub(crate) fn strike_out(&mut self, ops: &mut Vec<Op>) {
-        if self.outcomes.is_empty() {
+    pub(crate) fn remove_acked_ops(&mut self, ops: &mut Vec<Op>) {
+        if self.ack_states.is_empty() {
             return;
         }
         ops.retain(|op| match *op {
-            Op::Enqueue { sid, seq, .. } => match self.outcomes.get(&(sid, seq)) {
-                Some(Fate::Acknowledged) => false,
-                Some(Fate::Awaited(_)) => self.outcomes.remove(&(sid, seq)).is_some(),
+            Op::Enqueue { sid, seq, .. } => match self.ack_states.get(&(sid, seq)) {
+                Some(AckState::Acknowledged) => false,
+                Some(AckState::Awaited(_)) => self.ack_states.remove(&(sid, seq)).is_some(),
                 None => true,
             },
             // The message cannot be `Awaited` here, because its `Enqueue` came earlier.
-            Op::Sent { sid, seq, .. } => !self.outcomes.contains_key(&(sid, seq)),
-            Op::Ack { sid, seq, .. } => self.outcomes.remove(&(sid, seq)).is_none(),
+            Op::Sent { sid, seq, .. } => !self.ack_states.contains_key(&(sid, seq)),
+            Op::Ack { sid, seq, .. } => self.ack_states.remove(&(sid, seq)).is_none(),
             _ => true,
         });
     }
@@ -143,6 +147,7 @@ impl WriteDelay {
 
     /// When the worker must wake up. Other threads add batches while it sleeps, and would have to wake it for each.
     pub(crate) fn wakeup(&self, now: Time, configured: u64) -> Option<Time> {
-        self.due().or_else(|| (now < self.expected_until).then(|| now.after_millis(self.length(now, configured))))
+        self.due()
+            .or_else(|| (now < self.expected_until).then(|| now.after_millis(self.current_delay(now, configured))))
     }
 }

@@ -16,7 +16,7 @@ use platform::hash::HashSet;
 use store::Op;
 use tokio::sync::oneshot;
 
-use crate::worker::journal::batches::{Ready, UnreplicatedReceipts};
+use crate::worker::journal::batches::{ReadyBatch, UnreplicatedReceipts};
 use crate::worker::journal::delay::WriteDelay;
 use crate::worker::journal::moves::Moves;
 use crate::worker::journal::transaction::Transaction;
@@ -31,9 +31,9 @@ pub(crate) struct Journal {
     pub(crate) unsaved: HashSet<SessionHandle>,
     /// Confirmations for the deliveries of this turn that came from other workers or nodes.
     pub(crate) receipts: Vec<Arc<OnDelivered>>,
-    pub(crate) undecided: Vec<UnreplicatedReceipts>,
+    pub(crate) unreplicated: Vec<UnreplicatedReceipts>,
     /// Callers that wait for the answer to a batch.
-    pub(crate) awaited: VecDeque<(u64, oneshot::Sender<bool>)>,
+    pub(crate) commit_waiters: VecDeque<(u64, oneshot::Sender<bool>)>,
     /// The numbers of the last created and the last answered batch.
     pub(crate) last: u64,
     pub(crate) answered: u64,
@@ -41,7 +41,7 @@ pub(crate) struct Journal {
     has_transaction: bool,
     /// Shared by all workers. `None` without a store, or with a single worker.
     transactions: Option<Arc<Transactions>>,
-    opened: Option<Arc<Transaction>>,
+    transaction: Option<Arc<Transaction>>,
     /// Transactions that must reach the store before the next batch.
     pub(crate) joined: Vec<Arc<Transaction>>,
     /// Batches that wait for PUBACKs. They are later than those in `ready`.
@@ -50,21 +50,21 @@ pub(crate) struct Journal {
     pub(crate) unwritten: VecDeque<u64>,
     /// Batches that wait for their transactions, or behind a batch that the full store has refused. A transaction takes
     /// only as long as the other workers need to read their mail.
-    pub(crate) ready: VecDeque<Ready>,
+    pub(crate) ready: VecDeque<ReadyBatch>,
     /// Callers that wait until a batch has reached the store.
-    waiting: Vec<(u64, oneshot::Sender<()>)>,
+    submit_waiters: Vec<(u64, oneshot::Sender<()>)>,
     pub(crate) has_submitted: bool,
     /// Whether the store refused the first batch in `ready`. The worker tries again once the store has taken operations
     /// from its queue.
-    pub(crate) is_stuck: bool,
-    pub(crate) awaits_room: bool,
+    pub(crate) is_refused: bool,
+    pub(crate) awaits_capacity: bool,
     /// Whether the store is behind, so that publishers are not read.
     pub(crate) is_congested: bool,
     /// Whether the store failed to commit the last batch, or its result is unknown.
     pub(crate) has_failed: bool,
-    pub(crate) outside: VecDeque<(u64, Vec<Weak<OnDelivered>>)>,
+    pub(crate) open_receipts: VecDeque<(u64, Vec<Weak<OnDelivered>>)>,
     /// Connections with held bytes, by the batch that they wait for.
-    pub(crate) held: VecDeque<(u64, Vec<SessionHandle>)>,
+    pub(crate) held_conns: VecDeque<(u64, Vec<SessionHandle>)>,
     pub(crate) moves: Moves,
 }
 
@@ -87,14 +87,14 @@ impl Journal {
     }
 
     /// The current end of the changes, for [`Self::join`].
-    pub(crate) const fn mark(&self) -> usize {
+    pub(crate) const fn position(&self) -> usize {
         self.ops.len()
     }
 
     /// Commits the changes since `mark` together with a transaction of another worker.
     pub(crate) fn join(&mut self, transaction: Arc<Transaction>, worker: u16, mark: usize) {
         if let Some(transactions) = &self.transactions {
-            transactions.join(&transaction, worker, transaction::split_added(&mut self.ops, mark, |_| true));
+            transactions.join(&transaction, worker, transaction::extract_ops(&mut self.ops, mark, |_| true));
             self.joined.push(transaction);
         }
     }
@@ -110,20 +110,20 @@ impl Journal {
         if self.has_transaction
             && let Some(transactions) = &self.transactions
         {
-            let transaction = self.opened.get_or_insert_with(|| transactions.open());
-            transaction.add(transaction::split_added(&mut self.ops, 0, |id| (id.origin, id.worker) == by));
+            let transaction = self.transaction.get_or_insert_with(|| transactions.open());
+            transaction.add(transaction::extract_ops(&mut self.ops, 0, |id| (id.origin, id.worker) == by));
             self.joined.push(transaction.clone());
         }
     }
 
     pub(crate) const fn transaction(&self) -> Option<&Arc<Transaction>> {
-        self.opened.as_ref()
+        self.transaction.as_ref()
     }
 
     /// Ends the turn's transaction, to which no further workers are invited. Returns whether there was one.
     pub(crate) fn close_transaction(&mut self, worker: u16) -> bool {
         self.has_transaction = false;
-        let transaction = self.opened.take();
+        let transaction = self.transaction.take();
         if let (Some(transactions), Some(transaction)) = (&self.transactions, &transaction) {
             transactions.join(transaction, worker, Vec::new());
         }
@@ -134,20 +134,20 @@ impl Journal {
     pub(crate) fn when_submitted(&mut self) -> Option<oneshot::Receiver<()>> {
         let last = self.delay.last().or(self.ready.back().map(|last| last.number))?;
         let (tell, told) = oneshot::channel();
-        self.waiting.push((last, tell));
+        self.submit_waiters.push((last, tell));
         Some(told)
     }
 
-    pub(crate) fn submitted(&mut self, number: u64) {
-        for (_, tell) in self.waiting.extract_if(.., |(up_to, _)| *up_to <= number) {
+    pub(crate) fn notify_submitted(&mut self, number: u64) {
+        for (_, tell) in self.submit_waiters.extract_if(.., |(up_to, _)| *up_to <= number) {
             let _ = tell.send(());
         }
     }
 
-    pub(crate) fn hold(&mut self, batch: u64, connection: SessionHandle) {
-        match self.held.back_mut() {
+    pub(crate) fn hold_output(&mut self, batch: u64, connection: SessionHandle) {
+        match self.held_conns.back_mut() {
             Some((last, held)) if *last == batch => held.push(connection),
-            _ => self.held.push_back((batch, vec![connection])),
+            _ => self.held_conns.push_back((batch, vec![connection])),
         }
     }
 }

@@ -13,7 +13,7 @@ use tokio::sync::oneshot;
 use crate::worker::journal::transaction::Transaction;
 
 /// The store's result for a batch, while the messages that it refused are being relayed.
-pub(crate) struct Answer {
+pub(crate) struct PendingResult {
     pub(crate) number: u64,
     pub(crate) failure: Option<ReasonCode>,
     pub(crate) receipts: Vec<Arc<OnDelivered>>,
@@ -22,19 +22,19 @@ pub(crate) struct Answer {
     /// Transactions with refused operations, and QoS 2 receipts that were not stored. Both are completed once all messages
     /// have arrived.
     pub(crate) transactions: Vec<Arc<Transaction>>,
-    pub(crate) unreceived: Vec<Op>,
+    pub(crate) deferred_ops: Vec<Op>,
     /// The batch that stores those receipts.
-    pub(crate) after: Option<u64>,
+    pub(crate) deferred_batch: Option<u64>,
 }
 
-impl Answer {
+impl PendingResult {
     fn is_complete(&self, last_answered: u64) -> bool {
-        self.relays == 0 && self.after.is_none_or(|batch| batch <= last_answered)
+        self.relays == 0 && self.deferred_batch.is_none_or(|batch| batch <= last_answered)
     }
 }
 
 /// A copy of a queue entry, kept until the store answers.
-pub(crate) struct Copy {
+pub(crate) struct EntryCopy {
     pub(crate) sid: Sid,
     pub(crate) client_id: Arc<str>,
     pub(crate) entry: store::Entry,
@@ -44,13 +44,13 @@ pub(crate) struct Copy {
 pub(crate) struct Moves {
     /// Without a shared store, no messages are copied.
     pub(crate) is_store_shared: bool,
-    turn: Vec<Copy>,
-    copies: VecDeque<(u64, Vec<Copy>)>,
-    answers: VecDeque<Answer>,
+    new_copies: Vec<EntryCopy>,
+    copies: VecDeque<(u64, Vec<EntryCopy>)>,
+    results: VecDeque<PendingResult>,
     /// Sessions that arrived while earlier batches were unanswered, with the last such batch. Refusals in those batches
     /// concern an earlier ownership of the session.
-    came: HashMap<Sid, u64>,
-    pub(crate) flushes: VecDeque<(u64, Arc<oneshot::Sender<()>>)>,
+    arrivals: HashMap<Sid, u64>,
+    pub(crate) flush_waiters: VecDeque<(u64, Arc<oneshot::Sender<()>>)>,
 }
 
 impl Moves {
@@ -58,17 +58,17 @@ impl Moves {
         Self { is_store_shared, ..Self::default() }
     }
 
-    pub(crate) fn copy(&mut self, sid: Sid, client_id: &Arc<str>, entry: &store::Entry) {
-        self.turn.push(Copy { sid, client_id: client_id.clone(), entry: entry.clone() });
+    pub(crate) fn copy_entry(&mut self, sid: Sid, client_id: &Arc<str>, entry: &store::Entry) {
+        self.new_copies.push(EntryCopy { sid, client_id: client_id.clone(), entry: entry.clone() });
     }
 
-    pub(crate) fn submitted(&mut self, batch: u64) {
-        if !self.turn.is_empty() {
-            self.copies.push_back((batch, std::mem::take(&mut self.turn)));
+    pub(crate) fn end_batch(&mut self, batch: u64) {
+        if !self.new_copies.is_empty() {
+            self.copies.push_back((batch, std::mem::take(&mut self.new_copies)));
         }
     }
 
-    pub(crate) fn copies_of(&mut self, batch: u64) -> Vec<Copy> {
+    pub(crate) fn take_copies(&mut self, batch: u64) -> Vec<EntryCopy> {
         let mut copies = Vec::new();
         while let Some((number, of_batch)) = self.copies.pop_front_if(|(number, _)| *number <= batch) {
             if number == batch {
@@ -78,13 +78,13 @@ impl Moves {
         copies
     }
 
-    pub(crate) fn answered(&mut self, answer: Answer) {
-        self.answers.push_back(answer);
+    pub(crate) fn push_result(&mut self, answer: PendingResult) {
+        self.results.push_back(answer);
     }
 
     /// The refused messages of one session have reached its owner, or could not be delivered.
-    pub(crate) fn relayed(&mut self, batch: u64, is_done: bool) {
-        if let Some(answer) = self.answers.iter_mut().find(|answer| answer.number == batch) {
+    pub(crate) fn finish_relay(&mut self, batch: u64, is_done: bool) {
+        if let Some(answer) = self.results.iter_mut().find(|answer| answer.number == batch) {
             answer.relays = answer.relays.saturating_sub(1);
             if !is_done {
                 answer.failure = Some(ReasonCode::ImplementationSpecificError);
@@ -93,13 +93,13 @@ impl Moves {
     }
 
     /// Operations that the batch `next` must store, now that the refused messages of their own batches have arrived.
-    pub(crate) fn unreceived(&mut self, next: u64) -> Vec<Op> {
+    pub(crate) fn take_deferred_ops(&mut self, next: u64) -> Vec<Op> {
         let mut all = Vec::new();
-        for answer in self.answers.iter_mut().filter(|answer| answer.relays == 0) {
-            let mut ops = std::mem::take(&mut answer.unreceived);
-            answer.transactions.drain(..).for_each(|transaction| ops.extend(transaction.is_done()));
+        for answer in self.results.iter_mut().filter(|answer| answer.relays == 0) {
+            let mut ops = std::mem::take(&mut answer.deferred_ops);
+            answer.transactions.drain(..).for_each(|transaction| ops.extend(transaction.finish_worker()));
             if !ops.is_empty() && answer.failure.is_none() {
-                answer.after = Some(next);
+                answer.deferred_batch = Some(next);
                 all.extend(ops);
             }
         }
@@ -109,8 +109,8 @@ impl Moves {
     /// Confirms or refuses the deliveries of all complete results. They must not wait for earlier results, whose relays
     /// may be among these deliveries.
     pub(crate) fn release_receipts(&mut self) {
-        let last = self.answers.back().map_or(0, |answer| answer.number);
-        for answer in self.answers.iter_mut().filter(|answer| answer.is_complete(last)) {
+        let last = self.results.back().map_or(0, |answer| answer.number);
+        for answer in self.results.iter_mut().filter(|answer| answer.is_complete(last)) {
             if answer.failure.is_some() {
                 answer.receipts.iter().for_each(|receipt| receipt.fail());
             }
@@ -119,24 +119,24 @@ impl Moves {
     }
 
     /// The next complete result, in the order of batches.
-    pub(crate) fn next_answer(&mut self) -> Option<Answer> {
-        let last = self.answers.back()?.number;
-        self.answers.pop_front_if(|answer| answer.is_complete(last))
+    pub(crate) fn pop_result(&mut self) -> Option<PendingResult> {
+        let last = self.results.back()?.number;
+        self.results.pop_front_if(|answer| answer.is_complete(last))
     }
 
     /// Records that a session has arrived after the batches up to `last` were submitted.
-    pub(crate) fn note_arrival(&mut self, sid: Sid, last: u64) {
-        self.came.insert(sid, last);
+    pub(crate) fn record_arrival(&mut self, sid: Sid, last: u64) {
+        self.arrivals.insert(sid, last);
     }
 
     /// Whether a session has arrived after this batch.
-    pub(crate) fn came_after(&self, sid: Sid, batch: u64) -> bool {
-        self.came.get(&sid).is_some_and(|last| *last >= batch)
+    pub(crate) fn arrived_after(&self, sid: Sid, batch: u64) -> bool {
+        self.arrivals.get(&sid).is_some_and(|last| *last >= batch)
     }
 
-    pub(crate) fn tell_flushed(&mut self, batch: u64) {
-        self.came.retain(|_, last| *last > batch);
-        while self.flushes.pop_front_if(|(number, _)| *number <= batch).is_some() {}
+    pub(crate) fn notify_flushed(&mut self, batch: u64) {
+        self.arrivals.retain(|_, last| *last > batch);
+        while self.flush_waiters.pop_front_if(|(number, _)| *number <= batch).is_some() {}
     }
 }
 
@@ -145,38 +145,38 @@ mod tests {
     use super::*;
 
     #[test]
-    fn receipt_does_not_wait_for_the_relay_of_an_earlier_batch() {
+    fn receipt_skips_relay_of_earlier_batch() {
         let (mut moves, (confirm, confirmed)) = (Moves::new(true), std::sync::mpsc::sync_channel(2));
         for number in [1, 2] {
             let confirm = confirm.clone();
             let receipts = vec![OnDelivered::new(move |_| _ = confirm.send(number))];
             let (transactions, unreceived) = <_>::default();
-            moves.answered(Answer {
+            moves.push_result(PendingResult {
                 number,
                 failure: None,
                 receipts,
                 relays: 1,
                 transactions,
-                unreceived,
-                after: None,
+                deferred_ops: unreceived,
+                deferred_batch: None,
             });
         }
-        moves.relayed(2, true);
+        moves.finish_relay(2, true);
         moves.release_receipts();
         assert_eq!(confirmed.try_iter().collect::<Vec<_>>(), [2]);
-        assert!(moves.next_answer().is_none(), "the output of clients stays in order");
+        assert!(moves.pop_result().is_none(), "the output of clients stays in order");
     }
 
     #[test]
     fn refusals_before_arrival_are_ignored() {
         let mut moves = Moves::new(true);
-        moves.note_arrival(Sid(1), 7);
-        assert!(moves.came_after(Sid(1), 6) && moves.came_after(Sid(1), 7));
-        assert!(!moves.came_after(Sid(1), 8), "a change of its own");
-        assert!(!moves.came_after(Sid(2), 6));
-        moves.tell_flushed(6);
-        assert!(moves.came_after(Sid(1), 7), "that one is not answered yet");
-        moves.tell_flushed(7);
-        assert!(moves.came.is_empty(), "and then nothing of before can come");
+        moves.record_arrival(Sid(1), 7);
+        assert!(moves.arrived_after(Sid(1), 6) && moves.arrived_after(Sid(1), 7));
+        assert!(!moves.arrived_after(Sid(1), 8), "a change of its own");
+        assert!(!moves.arrived_after(Sid(2), 6));
+        moves.notify_flushed(6);
+        assert!(moves.arrived_after(Sid(1), 7), "that one is not answered yet");
+        moves.notify_flushed(7);
+        assert!(moves.arrivals.is_empty(), "and then nothing of before can come");
     }
 }

@@ -6,14 +6,14 @@ use std::sync::Arc;
 use brokerd_access::auth::{Identity, Principal};
 use brokerd_base::time::Reading;
 use bytes::Bytes;
-use mqtt::session::{Delivery, Kept};
+use mqtt::session::{Delivery, SessionSnapshot};
 use mqtt::{Message, Time};
 use store::{Body, Op, SessionRecord, Stored, UnixMillis};
 
 use crate::worker::sessions::entry::Entry;
 
 /// Converts a queued message. The body may later be moved to a shared record. Only a message that expires needs the clock.
-pub(crate) fn entry(delivery: Delivery, clock: impl FnOnce() -> Reading) -> store::Entry {
+pub(crate) fn to_entry(delivery: Delivery, clock: impl FnOnce() -> Reading) -> store::Entry {
     store::Entry {
         qos: delivery.qos,
         retain: delivery.retain,
@@ -24,7 +24,7 @@ pub(crate) fn entry(delivery: Delivery, clock: impl FnOnce() -> Reading) -> stor
     }
 }
 
-pub(crate) fn delivery(stored: Stored, clock: Reading) -> Delivery {
+pub(crate) fn to_delivery(stored: Stored, clock: Reading) -> Delivery {
     let entry = stored.entry;
     let mut message = Arc::unwrap_or_clone(stored.message);
     message.expires_at = entry.expires_at.map(|at| clock.to_time(at));
@@ -58,7 +58,7 @@ pub(crate) fn identity(principal: Option<Box<str>>, ip: Option<IpAddr>) -> Ident
     Identity::new(principal, ip.unwrap_or(IpAddr::V4(Ipv4Addr::UNSPECIFIED)))
 }
 
-pub(crate) fn record(entry: &Entry, clock: Reading) -> SessionRecord {
+pub(crate) fn to_record(entry: &Entry, clock: Reading) -> SessionRecord {
     let kept = entry.session.kept();
     SessionRecord {
         client_id: (&**entry.session.client_id()).into(),
@@ -75,9 +75,9 @@ pub(crate) fn record(entry: &Entry, clock: Reading) -> SessionRecord {
     }
 }
 
-pub(crate) fn kept(record: SessionRecord, clock: Reading) -> (Identity, Kept) {
+pub(crate) fn from_record(record: SessionRecord, clock: Reading) -> (Identity, SessionSnapshot) {
     let identity = identity(record.principal, record.ip);
-    let kept = Kept {
+    let kept = SessionSnapshot {
         version: record.version,
         expiry: record.expiry,
         detached_at: record.detached_at.map(|at| clock.to_time(at)),
@@ -90,7 +90,7 @@ pub(crate) fn kept(record: SessionRecord, clock: Reading) -> (Identity, Kept) {
     (identity, kept)
 }
 
-pub(crate) fn received(ops: &[Op]) -> Vec<Op> {
+pub(crate) fn received_ops(ops: &[Op]) -> Vec<Op> {
     ops.iter().filter(|op| matches!(op, Op::Received { .. })).cloned().collect()
 }
 
@@ -98,7 +98,7 @@ pub(crate) fn decode_delivery(bytes: &[u8], clock: Reading) -> Option<Delivery> 
     let entry = store::decode_entry(bytes).ok()?;
     let Body::Inline(message) = &entry.body else { return None };
     let message = message.clone();
-    Some(delivery(store::Stored { seq: 0, entry, message }, clock))
+    Some(to_delivery(store::Stored { seq: 0, entry, message }, clock))
 }
 
 pub(crate) fn encode_entry(entry: &store::Entry) -> Bytes {

@@ -17,20 +17,20 @@ use crate::worker::journal::records;
 
 const OPEN: u8 = 0;
 const SUBMITTED: u8 = 1;
-const KEPT: u8 = 2;
+const COMMITTED: u8 = 2;
 const FAILED: u8 = 3;
 
 pub(crate) struct Transaction {
     parts: Mutex<Parts>,
     state: AtomicU8,
-    refused: OnceLock<Refused>,
+    refused: OnceLock<FencedOps>,
     /// How many workers have not finished with the transaction.
-    at_work: AtomicUsize,
+    unfinished_workers: AtomicUsize,
 }
 
 /// Operations that the store refused because another node owns the sessions.
 #[derive(Debug)]
-pub(crate) struct Refused {
+pub(crate) struct FencedOps {
     pub(crate) fenced: Vec<Sid>,
     /// QoS 2 receipts to store later, once the messages have reached the owners of those sessions.
     pub(crate) received: Vec<Op>,
@@ -41,21 +41,21 @@ struct Parts {
     ops: Vec<Op>,
     workers: Vec<u16>,
     missing: usize,
-    whole: Option<Whole>,
+    complete: Option<CompleteBatch>,
 }
 
-pub(crate) type Whole = (Batch, Vec<u16>);
+pub(crate) type CompleteBatch = (Batch, Vec<u16>);
 
 impl Transaction {
     /// Creates a transaction for its first worker, which must also join.
     pub(crate) fn open() -> Arc<Self> {
         let parts = Mutex::new(Parts { missing: 1, ..Parts::default() });
         let (state, at_work) = (AtomicU8::new(OPEN), AtomicUsize::new(0));
-        Arc::new(Self { parts, state, refused: OnceLock::new(), at_work })
+        Arc::new(Self { parts, state, refused: OnceLock::new(), unfinished_workers: at_work })
     }
 
     /// Expects another worker, which gets the messages.
-    pub(crate) fn invite(&self) {
+    pub(crate) fn expect_worker(&self) {
         self.parts.lock().missing += 1;
     }
 
@@ -74,32 +74,32 @@ impl Transaction {
         }
         let (mut ops, workers) = (std::mem::take(&mut parts.ops), std::mem::take(&mut parts.workers));
         share_bodies(&mut ops);
-        self.at_work.store(workers.len(), Ordering::Release);
-        let received = if is_store_shared { records::received(&ops) } else { Vec::new() };
+        self.unfinished_workers.store(workers.len(), Ordering::Release);
+        let received = if is_store_shared { records::received_ops(&ops) } else { Vec::new() };
         let transaction = self.clone();
-        let done = Box::new(move |result| transaction.answered(result, received));
-        parts.whole = Some((Batch { ops, done }, workers));
+        let done = Box::new(move |result| transaction.set_result(result, received));
+        parts.complete = Some((Batch { ops, done }, workers));
         true
     }
 
     /// Returns the complete batch once, or `None` while workers are missing.
-    pub(crate) fn whole(&self) -> Option<Whole> {
-        self.parts.lock().whole.take()
+    pub(crate) fn take_batch(&self) -> Option<CompleteBatch> {
+        self.parts.lock().complete.take()
     }
 
-    fn answered(&self, result: Result<Outcome, StoreError>, received: Vec<Op>) {
+    fn set_result(&self, result: Result<Outcome, StoreError>, received: Vec<Op>) {
         let is_kept = matches!(&result, Ok(outcome) if !outcome.is_full);
         if let Ok(outcome) = result
             && !outcome.fenced.is_empty()
         {
             let received = if outcome.is_unreceived { received } else { Vec::new() };
-            let _ = self.refused.set(Refused { fenced: outcome.fenced, received });
+            let _ = self.refused.set(FencedOps { fenced: outcome.fenced, received });
         }
-        self.state.store(if is_kept { KEPT } else { FAILED }, Ordering::Release);
+        self.state.store(if is_kept { COMMITTED } else { FAILED }, Ordering::Release);
     }
 
     /// Marks the transaction as handed to the store, unless it was answered already.
-    pub(crate) fn submitted(&self) {
+    pub(crate) fn mark_submitted(&self) {
         let _ = self.state.compare_exchange(OPEN, SUBMITTED, Ordering::AcqRel, Ordering::Acquire);
     }
 
@@ -109,25 +109,25 @@ impl Transaction {
     }
 
     /// Valid once the store has answered a later batch.
-    pub(crate) fn refused(&self) -> Option<&Refused> {
+    pub(crate) fn refused(&self) -> Option<&FencedOps> {
         self.refused.get()
     }
 
     /// Marks one worker as finished. The last worker gets the operations that remain to be stored.
-    pub(crate) fn is_done(&self) -> Vec<Op> {
-        let is_last = self.at_work.fetch_sub(1, Ordering::AcqRel) == 1;
+    pub(crate) fn finish_worker(&self) -> Vec<Op> {
+        let is_last = self.unfinished_workers.fetch_sub(1, Ordering::AcqRel) == 1;
         self.refused().filter(|_| is_last).map(|refused| refused.received.clone()).unwrap_or_default()
     }
 
     /// Valid once the store has answered a later batch.
-    pub(crate) fn is_kept(&self) -> bool {
-        self.state.load(Ordering::Acquire) == KEPT
+    pub(crate) fn is_committed(&self) -> bool {
+        self.state.load(Ordering::Acquire) == COMMITTED
     }
 }
 
 /// Extracts the operations that belong in a transaction: QoS 2 entries, receipts and retained messages. QoS 1 entries
 /// stay in the journal, which keeps their order. So do messages that came by another path and fail `is_its`.
-pub(crate) fn split_added(ops: &mut Vec<Op>, from: usize, is_its: impl Fn(MessageId) -> bool) -> Vec<Op> {
+pub(crate) fn extract_ops(ops: &mut Vec<Op>, from: usize, is_its: impl Fn(MessageId) -> bool) -> Vec<Op> {
     let is_added = |op: &mut Op| match op {
         Op::Received { .. } | Op::PutRetained { .. } => true,
         Op::Enqueue { entry, .. } => {
@@ -165,7 +165,7 @@ mod tests {
             vec![enqueue(two, two, 1), ack(), enqueue(two, one, 1), enqueue(one, one, 1), enqueue(two, two, 2), retain];
         // When a publisher repeats a PUBLISH, the receipt confirms it. So all its effects must be stored by then.
         assert!(matches!(
-            split_added(&mut ops, 1, |id| id.worker == 1)[..],
+            extract_ops(&mut ops, 1, |id| id.worker == 1)[..],
             [Op::Enqueue { .. }, Op::PutRetained { .. }]
         ));
         assert!(matches!(ops[..], [Op::Enqueue { .. }, Op::Ack { .. }, Op::Enqueue { .. }, Op::Enqueue { .. }]));

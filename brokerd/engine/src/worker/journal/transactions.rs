@@ -8,26 +8,26 @@ use std::sync::Arc;
 use parking_lot::Mutex;
 use store::{Op, Outcome, Store};
 
-use crate::worker::journal::transaction::{Transaction, Whole};
+use crate::worker::journal::transaction::{CompleteBatch, Transaction};
 
 pub(crate) struct Transactions {
-    waiting: Mutex<Waiting>,
+    waiting: Mutex<Queue>,
     store: Arc<Store>,
     /// Notifies a worker that the store has one of its transactions.
-    tell: Box<dyn Fn(u16) + Send + Sync>,
+    notify: Box<dyn Fn(u16) + Send + Sync>,
 }
 
 #[derive(Default)]
-struct Waiting {
+struct Queue {
     transactions: VecDeque<Arc<Transaction>>,
     /// The first batch, if the full store refused it. It is submitted again once the store has taken operations from
     /// its queue.
-    refused: Option<Whole>,
+    refused: Option<CompleteBatch>,
 }
 
 impl Transactions {
     pub(crate) fn new(store: Arc<Store>, tell: impl Fn(u16) + Send + Sync + 'static) -> Arc<Self> {
-        Arc::new(Self { waiting: Mutex::default(), store, tell: Box::new(tell) })
+        Arc::new(Self { waiting: Mutex::default(), store, notify: Box::new(tell) })
     }
 
     pub(crate) fn open(&self) -> Arc<Transaction> {
@@ -44,26 +44,26 @@ impl Transactions {
         }
         let mut waiting = self.waiting.lock();
         if waiting.refused.is_none() {
-            let is_refused = !self.hand_over(&mut waiting, Some(worker));
+            let is_refused = !self.submit_complete(&mut waiting, Some(worker));
             drop(waiting); // `await_capacity` may call back immediately
-            self.await_room(is_refused);
+            self.await_capacity(is_refused);
         }
     }
 
-    fn await_room(self: &Arc<Self>, is_refused: bool) {
+    fn await_capacity(self: &Arc<Self>, is_refused: bool) {
         if is_refused {
             let transactions = self.clone();
-            self.store.when_taken(move || transactions.room());
+            self.store.when_taken(move || transactions.retry());
         }
     }
 
-    fn room(self: &Arc<Self>) {
-        let is_refused = !self.hand_over(&mut self.waiting.lock(), None);
-        self.await_room(is_refused);
+    fn retry(self: &Arc<Self>) {
+        let is_refused = !self.submit_complete(&mut self.waiting.lock(), None);
+        self.await_capacity(is_refused);
     }
 
     /// Submits transactions in order, up to the first incomplete one. Returns false if the store is full.
-    fn hand_over(&self, waiting: &mut Waiting, by: Option<u16>) -> bool {
+    fn submit_complete(&self, waiting: &mut Queue, by: Option<u16>) -> bool {
         while let Some((batch, workers)) = waiting.next() {
             if batch.ops.is_empty() {
                 (batch.done)(Ok(Outcome::default())); // no receiver has a stored session
@@ -72,18 +72,18 @@ impl Transactions {
                 return false;
             }
             if let Some(transaction) = waiting.transactions.pop_front() {
-                transaction.submitted();
+                transaction.mark_submitted();
             }
             let others = workers.into_iter().filter(|worker| Some(*worker) != by);
-            others.for_each(|worker| (self.tell)(worker));
+            others.for_each(|worker| (self.notify)(worker));
         }
         true
     }
 }
 
-impl Waiting {
-    fn next(&mut self) -> Option<Whole> {
-        self.refused.take().or_else(|| self.transactions.front()?.whole())
+impl Queue {
+    fn next(&mut self) -> Option<CompleteBatch> {
+        self.refused.take().or_else(|| self.transactions.front()?.take_batch())
     }
 }
 
@@ -97,12 +97,12 @@ mod tests {
 
     use super::*;
 
-    fn transactions_of(store: &Arc<Store>) -> (Arc<Transactions>, Receiver<u16>) {
+    fn new_transactions(store: &Arc<Store>) -> (Arc<Transactions>, Receiver<u16>) {
         let (tell, told) = channel(8);
         (Transactions::new(store.clone(), move |worker| tell.try_send(worker).unwrap()), told)
     }
 
-    fn all(told: &mut Receiver<u16>) -> Vec<u16> {
+    fn drain(told: &mut Receiver<u16>) -> Vec<u16> {
         std::iter::from_fn(|| told.try_recv().ok()).collect()
     }
 
@@ -123,7 +123,7 @@ mod tests {
     }
 
     /// The number of queued messages and of stored QoS 2 receipts.
-    async fn kept(store: &Store) -> (usize, usize) {
+    async fn stored_counts(store: &Store) -> (usize, usize) {
         store.flush().await.unwrap();
         let sessions = store.scan_sessions(None, 10, true).await.unwrap().items;
         let queued = sessions.iter().map(|session| session.queue.len()).sum();
@@ -134,15 +134,22 @@ mod tests {
     async fn transaction_commits_after_the_last_worker() {
         let store = Arc::new(Store::embedded(store::memory(), Settings::default()).unwrap());
         let (publisher, receiver) = (claim(&store, "publisher").await, claim(&store, "receiver").await);
-        let (transactions, mut told) = transactions_of(&store);
+        let (transactions, mut told) = new_transactions(&store);
         let transaction = transactions.open();
         transaction.add(vec![received(publisher)]);
-        transaction.invite();
+        transaction.expect_worker();
         transactions.join(&transaction, 0, Vec::new());
-        assert_eq!((transaction.is_submitted(), kept(&store).await), (false, (0, 0)), "worker 1 has not joined");
+        assert_eq!(
+            (transaction.is_submitted(), stored_counts(&store).await),
+            (false, (0, 0)),
+            "worker 1 has not joined"
+        );
         transactions.join(&transaction, 1, vec![enqueue(receiver)]);
-        assert_eq!((transaction.is_submitted(), kept(&store).await, transaction.is_kept()), (true, (1, 1), true));
-        assert_eq!(all(&mut told), [0], "worker 0 hears that it may go on");
+        assert_eq!(
+            (transaction.is_submitted(), stored_counts(&store).await, transaction.is_committed()),
+            (true, (1, 1), true)
+        );
+        assert_eq!(drain(&mut told), [0], "worker 0 hears that it may go on");
     }
 
     #[tokio::test]
@@ -160,35 +167,39 @@ mod tests {
         store.submit(Batch { ops: vec![enqueue(receiver)], done }).unwrap();
         begins.recv().unwrap();
         store.submit(Batch { ops: vec![enqueue(receiver)], done: Box::new(|_| ()) }).unwrap();
-        let (transactions, mut told) = transactions_of(&store);
+        let (transactions, mut told) = new_transactions(&store);
         let transaction = transactions.open();
         transactions.join(&transaction, 1, vec![received(receiver)]);
-        assert!(!transaction.is_submitted() && all(&mut told).is_empty(), "nothing may follow it yet");
+        assert!(!transaction.is_submitted() && drain(&mut told).is_empty(), "nothing may follow it yet");
         drop(let_go);
         assert_eq!(told.recv().await, Some(1), "also the last one hears of it");
         assert!(transaction.is_submitted());
         while store.flush().await.is_err() {
             store.taken().await;
         }
-        assert!(transaction.is_kept());
+        assert!(transaction.is_committed());
     }
 
     #[tokio::test]
     async fn transactions_commit_in_order() {
         let store = Arc::new(Store::embedded(store::memory(), Settings::default()).unwrap());
-        let (transactions, mut told) = transactions_of(&store);
+        let (transactions, mut told) = new_transactions(&store);
         let receiver = claim(&store, "receiver").await;
         let (first, second) = (transactions.open(), transactions.open());
-        first.invite();
-        second.invite();
+        first.expect_worker();
+        second.expect_worker();
         transactions.join(&first, 0, Vec::new());
         transactions.join(&second, 0, Vec::new());
         transactions.join(&second, 1, vec![enqueue(receiver)]);
-        assert_eq!((second.is_submitted(), kept(&store).await), (false, (0, 0)), "the first waits for worker 2");
+        assert_eq!(
+            (second.is_submitted(), stored_counts(&store).await),
+            (false, (0, 0)),
+            "the first waits for worker 2"
+        );
         transactions.join(&first, 2, vec![received(receiver)]);
         assert!(first.is_submitted() && second.is_submitted());
-        assert_eq!(kept(&store).await, (1, 1));
-        let told = all(&mut told);
+        assert_eq!(stored_counts(&store).await, (1, 1));
+        let told = drain(&mut told);
         let times = [0, 1, 2].map(|worker| told.iter().filter(|one| **one == worker).count());
         assert_eq!(times, [2, 1, 0]);
     }

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use brokerd_access::auth::{Answers, Conversation, Decisions, Identity, Step};
+use brokerd_access::auth::{Conversation, DecisionCache, Identity, QueryResults, Step};
 use brokerd_base::registry::batch::Moved;
 use brokerd_base::registry::{Boxed, Deletion, Epoch, Fetch, Fetched, LastWill, Owned};
 use brokerd_base::router::Outcome;
@@ -13,25 +13,25 @@ use tokio::sync::oneshot;
 
 use crate::worker::journal::batches::UnreplicatedReceipts;
 use crate::worker::mailbox::new_connections::{Accepted, Handover};
-use crate::worker::parts::authorizer::Asker;
-use crate::worker::parts::authorizer::pending::Key;
-use crate::worker::parts::presence::Former;
+use crate::worker::parts::authorizer::Requester;
+use crate::worker::parts::authorizer::pending::QueueKey;
+use crate::worker::parts::presence::InterruptedClients;
 use crate::worker::sessions::table::SessionHandle;
 use crate::worker::shard::exclusive::ExclusiveClaim;
-use crate::worker::shard::restore::CameBack;
+use crate::worker::shard::restore::RestoredSession;
 
 /// One step of a worker. Its own timers and tasks send most of these.
 pub(crate) enum Command {
     /// The external sources of permissions have answered.
-    Permissions(Purpose, Answers),
+    AuthzAnswered(QueryPurpose, QueryResults),
     StartReviews,
     RetryReviews,
     /// Decides about publications that wait for a permission.
     CheckPending,
     RetryPending,
-    ContinuePending(Key),
+    ContinuePending(QueueKey),
     /// A mechanism has made a step of a re-authentication on the connection of this epoch.
-    Authenticated(SessionHandle, Epoch, Box<dyn Conversation>, Box<Step>),
+    AuthStep(SessionHandle, Epoch, Box<dyn Conversation>, Box<Step>),
     /// The registrars have answered about the exclusive filters of a SUBSCRIBE.
     ExclusivesClaimed(ExclusiveClaim, Vec<Option<Epoch>>),
     /// The registrar has answered about an exclusive filter of a session that has moved here.
@@ -49,7 +49,7 @@ pub(crate) enum Command {
     /// Reassigns some messages of offline group members.
     Redistribute,
     /// Other members have `count` messages of a member, or have refused them.
-    PassedOn {
+    Reassigned {
         key: (Sid, u64),
         count: u64,
         outcome: Outcome,
@@ -72,9 +72,9 @@ pub(crate) enum Command {
     /// Publishes the will that this node has held for a failed one. The sender is dropped when the will is delivered.
     SendHeldWill(LastWill, oneshot::Sender<()>),
     /// A duplicate of a will, for the sessions that have just failed over.
-    RepeatWill(SharedMessage),
+    RedeliverWill(SharedMessage),
     /// Publishes `disconnected` for clients that were connected when their node failed.
-    PublishInterrupted(Former),
+    PublishInterrupted(InterruptedClients),
     /// Ends the duplicate filter of a session that has moved here.
     EndArrival(SessionHandle),
     /// Drops the sender when the shared store has all changes of a session that departed at this time.
@@ -88,26 +88,26 @@ pub(crate) enum Command {
     AdoptDelayed(store::Delayed),
     /// Adds this many milliseconds to the age of restored data.
     AgeDelayed(u64),
-    AgeSessions(u64, Vec<CameBack>),
+    AgeSessions(u64, Vec<RestoredSession>),
     SaveAll,
 }
 
 /// What waits for the result of an authorization query.
-pub(crate) enum Purpose {
+pub(crate) enum QueryPurpose {
     /// A packet, which stays unread.
-    Packet(Asker, Resume),
+    Packet(Requester, AfterAuthz),
     /// Nothing waits: the client continues with an expired answer.
-    Refresh(Asker),
-    Review(Asker),
+    Refresh(Requester),
+    Review(Requester),
     /// The review of an offline session under this epoch, with the answers so far.
-    OfflineReview(SessionHandle, Epoch, Decisions),
+    OfflineReview(SessionHandle, Epoch, DecisionCache),
     /// Publications without a connection, with their login and the answers so far.
-    Pending(Key, Identity, Decisions),
+    Pending(QueueKey, Identity, DecisionCache),
 }
 
 /// What a paused connection does first, once its authorization queries are answered.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Resume {
+pub(crate) enum AfterAuthz {
     Read,
     AutoSubscribe,
 }
@@ -116,13 +116,13 @@ pub(crate) enum Resume {
 pub(crate) enum Task {
     /// The loop of a listener that accepts connections.
     Listen(Boxed<'static, ()>),
-    Greet(Accepted),
+    Handshake(Accepted),
     /// A connection whose session belongs to this worker.
     Attach(Box<Handover>),
     /// Messages of a failed node for sessions that moved here. The result says whether they are stored.
     Rematch(Vec<SharedMessage>, oneshot::Sender<bool>),
     /// Decides about the sessions that their new owners have not fetched.
-    SettleUnclaimed,
+    ResolveUnclaimed,
     /// Loads the bodies of messages for offline members of shared groups.
     LoadMembers(Vec<SessionHandle>),
     /// Adopts a session of a failed node. The result comes when other nodes know its routes.

@@ -1,9 +1,9 @@
 //! Mailboxes, through which other threads reach a worker. Posting never blocks. If a mailbox exceeds its limit in
 //! bytes, senders stop reading from their clients.
 
-pub(crate) mod alarm;
 pub(crate) mod command;
 pub(crate) mod new_connections;
+pub(crate) mod unparker;
 
 use std::pin::{Pin, pin};
 use std::sync::Arc;
@@ -14,17 +14,17 @@ use brokerd_base::router::{Delivery, Mailboxes, OnDelivered, Outcome, Ticket};
 use parking_lot::Mutex;
 use tokio::sync::{Notify, oneshot};
 
-use crate::worker::handle::Lent;
-use crate::worker::journal::batches::Kept;
+use crate::worker::handle::LentShard;
+use crate::worker::journal::batches::CommitResult;
 use crate::worker::journal::transaction::Transaction;
-use crate::worker::mailbox::alarm::Alarm;
 use crate::worker::mailbox::command::{Command, Task};
+use crate::worker::mailbox::unparker::Unparker;
 use crate::worker::shard::Shard;
 
 /// Limits for work that a sender does inline for a sleeping worker. Waking the worker costs as much as a few writes.
 /// For more work, two threads are faster than one.
-const SMALL: usize = 4;
-const SMALL_BYTES: usize = 16 << 10;
+const MAX_INLINE_ITEMS: usize = 4;
+const MAX_INLINE_BYTES: usize = 16 << 10;
 /// After this many batches of mail in a row, a worker serves its sockets, timers and tasks. A steady sender would
 /// starve them otherwise. Short exchanges still fit into one round, and share its writes.
 const MAX_STREAK: u8 = 8;
@@ -32,14 +32,14 @@ const MAX_STREAK: u8 = 8;
 pub(crate) enum Mail {
     Deliver(Vec<Delivery>, Option<Arc<OnDelivered>>, Option<Arc<Transaction>>),
     /// The store has a transaction that this worker has joined.
-    Joined,
+    TransactionSubmitted,
     Settled(Vec<(u64, Outcome)>),
     /// Queues to peers and mailboxes have room again.
     Uncongested,
-    Kept(Kept),
-    Room,
+    CommitResult(CommitResult),
+    StoreCapacity,
     /// The store does not respond, and batches have waited too long.
-    Late,
+    StoreTimeout,
     /// Another node owns the client id now. The sender is notified when earlier changes are stored.
     Superseded(Arc<str>, Loss, oneshot::Sender<()>),
     Command(Box<Command>),
@@ -53,16 +53,23 @@ pub(crate) enum Mail {
 pub(crate) struct Mailbox {
     mail: Mutex<Vec<Mail>>,
     bytes: AtomicUsize,
-    bound: usize,
+    max_bytes: usize,
     wake: Notify,
-    pub(crate) alarm: Arc<Alarm>,
-    pub(crate) lent: Lent,
+    pub(crate) unparker: Arc<Unparker>,
+    pub(crate) lent_shard: LentShard,
 }
 
 impl Mailbox {
     fn new(bound: usize) -> Self {
-        let (alarm, lent) = (Arc::default(), Lent::default());
-        Self { mail: Mutex::default(), bytes: AtomicUsize::new(0), bound, wake: Notify::new(), alarm, lent }
+        let (alarm, lent) = (Arc::default(), LentShard::default());
+        Self {
+            mail: Mutex::default(),
+            bytes: AtomicUsize::new(0),
+            max_bytes: bound,
+            wake: Notify::new(),
+            unparker: alarm,
+            lent_shard: lent,
+        }
     }
 
     pub(crate) fn post(&self, mail: Mail) {
@@ -80,13 +87,13 @@ impl Mailbox {
         self.post(Mail::Command(Box::new(command)));
     }
 
-    pub(crate) fn start(&self, task: Task) {
+    pub(crate) fn spawn(&self, task: Task) {
         self.post(Mail::Task(task));
     }
 
     /// Performs small work directly if the worker sleeps. Otherwise posts it.
-    fn give(&self, mail: Mail, bytes: usize, is_small: bool) {
-        let left = if is_small { self.carry_out(mail) } else { Some(mail) };
+    fn handle_or_post(&self, mail: Mail, bytes: usize, is_small: bool) {
+        let left = if is_small { self.try_handle_inline(mail) } else { Some(mail) };
         if let Some(mail) = left {
             self.bytes.fetch_add(bytes, Ordering::AcqRel);
             self.post(mail);
@@ -94,17 +101,17 @@ impl Mailbox {
     }
 
     /// Handles mail on behalf of a sleeping worker. Returns the mail if the worker is awake, or has earlier mail.
-    pub(crate) fn carry_out(&self, mail: Mail) -> Option<Mail> {
-        let Some(mut lent) = self.lent.try_lock() else { return Some(mail) };
+    pub(crate) fn try_handle_inline(&self, mail: Mail) -> Option<Mail> {
+        let Some(mut lent) = self.lent_shard.try_lock() else { return Some(mail) };
         let Some(shard) = lent.as_mut().filter(|_| self.mail.lock().is_empty()) else { return Some(mail) };
         if shard.handle_while_asleep(mail) {
-            self.alarm.ring();
+            self.unparker.notify();
         }
         None
     }
 
     /// Waits for mail. `streak` counts the batches since the worker last did anything else.
-    pub(crate) async fn arrival(&self, streak: &mut u8) {
+    pub(crate) async fn wait(&self, streak: &mut u8) {
         if *streak == MAX_STREAK {
             tokio::task::yield_now().await;
             *streak = 0;
@@ -121,28 +128,28 @@ impl Mailbox {
     /// Takes all mail in the order of posting. Returns whether the mailbox had exceeded its limit.
     pub(crate) fn take(&self, into: &mut Vec<Mail>) -> bool {
         std::mem::swap(&mut *self.mail.lock(), into);
-        self.bytes.swap(0, Ordering::AcqRel) > self.bound
+        self.bytes.swap(0, Ordering::AcqRel) > self.max_bytes
     }
 
     fn is_full(&self) -> bool {
-        self.bytes.load(Ordering::Acquire) > self.bound
+        self.bytes.load(Ordering::Acquire) > self.max_bytes
     }
 }
 
-pub(crate) struct Boxes {
+pub(crate) struct WorkerMailboxes {
     boxes: Vec<Mailbox>,
     drained: Notify,
     /// Whether stored sessions are restored. Before that, messages from peers would find no subscribers.
     is_open: AtomicBool,
 }
 
-impl Boxes {
+impl WorkerMailboxes {
     pub(crate) fn new(workers: usize, bound: usize) -> Self {
         let boxes = (0..workers).map(|_| Mailbox::new(bound)).collect();
         Self { boxes, drained: Notify::new(), is_open: AtomicBool::new(false) }
     }
 
-    pub(crate) fn of(&self, worker: u16) -> &Mailbox {
+    pub(crate) fn get(&self, worker: u16) -> &Mailbox {
         &self.boxes[usize::from(worker)]
     }
 
@@ -152,7 +159,7 @@ impl Boxes {
 
     /// The worker of a client id. The hash is fixed, so that a client finds its session.
     pub(crate) fn worker_of(&self, client_id: &str) -> u16 {
-        worker_among(client_id, self.boxes.len())
+        worker_for_id(client_id, self.boxes.len())
     }
 
     /// Delivers messages to a worker. Its changes are committed with `transaction`, if given.
@@ -163,15 +170,15 @@ impl Boxes {
         done: Option<Arc<OnDelivered>>,
         transaction: Option<Arc<Transaction>>,
     ) {
-        let mailbox = self.of(worker);
+        let mailbox = self.get(worker);
         let bytes: usize = batch.iter().map(|delivery| delivery.message.heap_size()).sum();
         let receivers: usize = batch.iter().map(|delivery| delivery.subscribers.len()).sum();
-        let is_small = receivers <= SMALL && bytes * receivers <= SMALL_BYTES;
-        mailbox.give(Mail::Deliver(batch, done, transaction), bytes, is_small);
+        let is_small = receivers <= MAX_INLINE_ITEMS && bytes * receivers <= MAX_INLINE_BYTES;
+        mailbox.handle_or_post(Mail::Deliver(batch, done, transaction), bytes, is_small);
     }
 
     /// Returns a receipt that settles `tickets` once a batch is stored. All tickets must belong to the same worker.
-    pub(crate) fn receipt(self: &Arc<Self>, tickets: Vec<Ticket>) -> Arc<OnDelivered> {
+    pub(crate) fn new_receipt(self: &Arc<Self>, tickets: Vec<Ticket>) -> Arc<OnDelivered> {
         let boxes = self.clone();
         OnDelivered::patient(move |outcome| {
             let Some(worker) = tickets.first().map(|ticket| ticket.worker) else { return };
@@ -184,17 +191,17 @@ impl Boxes {
         self.drained.notify_waiters();
     }
 
-    fn takes_all(&self) -> bool {
+    fn accepts_mail(&self) -> bool {
         Mailboxes::is_open(self) && !self.boxes.iter().any(Mailbox::is_full)
     }
 
-    pub(crate) fn announce_drained(&self) {
+    pub(crate) fn notify_drained(&self) {
         self.drained.notify_waiters();
         self.uncongested();
     }
 }
 
-impl Mailboxes for Boxes {
+impl Mailboxes for WorkerMailboxes {
     fn workers(&self) -> usize {
         self.boxes.len()
     }
@@ -204,12 +211,12 @@ impl Mailboxes for Boxes {
     }
 
     fn settled(&self, worker: u16, tickets: Vec<(u64, Outcome)>) {
-        let is_small = tickets.len() <= SMALL;
-        self.of(worker).give(Mail::Settled(tickets), 0, is_small);
+        let is_small = tickets.len() <= MAX_INLINE_ITEMS;
+        self.get(worker).handle_or_post(Mail::Settled(tickets), 0, is_small);
     }
 
     fn is_full(&self, worker: u16) -> bool {
-        !self.is_open() || self.of(worker).is_full()
+        !self.is_open() || self.get(worker).is_full()
     }
 
     fn is_open(&self) -> bool {
@@ -222,7 +229,7 @@ impl Mailboxes for Boxes {
                 let drained = self.drained.notified(); // registered before the check, so that no notification is missed
                 tokio::pin!(drained);
                 drained.as_mut().enable();
-                if self.takes_all() {
+                if self.accepts_mail() {
                     return;
                 }
                 drained.await;
@@ -238,7 +245,7 @@ impl Mailboxes for Boxes {
 }
 
 /// Stored watermarks rely on this hash too.
-pub(crate) fn worker_among(client_id: &str, workers: usize) -> u16 {
+pub(crate) fn worker_for_id(client_id: &str, workers: usize) -> u16 {
     let mut hash = 0xcbf2_9ce4_8422_2325_u64; // FNV-1a
     for byte in client_id.bytes() {
         hash = (hash ^ u64::from(byte)).wrapping_mul(0x0100_0000_01b3);
@@ -250,12 +257,12 @@ pub(crate) fn worker_among(client_id: &str, workers: usize) -> u16 {
 
 #[cfg(test)]
 mod tests {
-    use super::Boxes;
+    use super::WorkerMailboxes;
 
     #[test]
-    fn clients_with_like_names_are_spread_over_the_workers() {
+    fn similar_client_ids_spread_evenly() {
         for workers in 2..5 {
-            let boxes = Boxes::new(workers, 0);
+            let boxes = WorkerMailboxes::new(workers, 0);
             let mut counts = vec![0; workers];
             (0..100).for_each(|number| counts[usize::from(boxes.worker_of(&format!("sensor-{number}")))] += 1);
             assert!(counts.iter().all(|count| *count > 100 / workers / 2), "{counts:?}");

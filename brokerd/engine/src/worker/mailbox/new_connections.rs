@@ -3,7 +3,7 @@
 use brokerd_access::auth::Identity;
 use mqtt::session::Negotiated;
 
-use crate::listener::{Connected, Place};
+use crate::listener::{Connected, HandshakePermit};
 use crate::transport::{Detached, StdSocket};
 
 pub(crate) struct Accepted {
@@ -13,17 +13,17 @@ pub(crate) struct Accepted {
     pub(crate) connected: Connected,
     /// A permit for a TLS handshake, held until a worker takes the socket. Limits how many connections are accepted
     /// ahead.
-    pub(crate) place: Option<Place>,
+    pub(crate) permit: Option<HandshakePermit>,
 }
 
 pub(crate) struct Handover {
     pub(crate) transport: Detached,
-    pub(crate) client: Client,
+    pub(crate) client: AuthenticatedClient,
 }
 
-pub(crate) struct Client {
+pub(crate) struct AuthenticatedClient {
     pub(crate) negotiated: Negotiated,
-    pub(crate) rest: Vec<u8>,
+    pub(crate) unread: Vec<u8>,
     pub(crate) connected: Connected,
     pub(crate) identity: Identity,
 }

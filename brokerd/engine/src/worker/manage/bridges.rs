@@ -11,7 +11,7 @@ use crate::worker::shard::Shard;
 use crate::worker::workers::Workers;
 
 /// How many messages a lookahead visits in one turn.
-const PIECE: usize = 16_384;
+const MESSAGES_PER_TURN: usize = 16_384;
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct BridgeQueue {
@@ -32,7 +32,7 @@ pub type Lookahead = Arc<dyn Fn(Option<PacketId>, &Delivery) -> Option<u32> + Se
 impl Workers {
     /// Sets the check for messages that return through a bridge. The workers acknowledge them, and do not route them.
     pub async fn drop_echoes(&self, is_echo: Option<EchoCheck>) {
-        self.on_each(move |shard| shard.intake_mut().is_echo.clone_from(&is_echo)).await;
+        self.call_all(move |shard| shard.intake_mut().is_echo.clone_from(&is_echo)).await;
     }
 
     pub async fn bridge_queue(&self, session: &str) -> Option<BridgeQueue> {
@@ -42,7 +42,7 @@ impl Workers {
             let (dropped, is_replaying) = (entry.history.dropped(), !entry.replays.is_empty());
             Some(BridgeQueue { waiting: (in_flight + queued) as u64, bytes: bytes as u64, dropped, is_replaying })
         };
-        self.on_session(session, count).await?
+        self.with_session(session, count).await?
     }
 
     /// When the first waiting message entered the queue, in milliseconds since 1970. May read from the store.
@@ -53,11 +53,11 @@ impl Workers {
             let (seq, _, body) = entry.session.waiting(0).next()?;
             Some(body.map(at).ok_or_else(|| (shard.shared().store.clone(), entry.sid(), seq, shard.shared().clock())))
         };
-        match self.on_session(session, first).await?? {
+        match self.with_session(session, first).await?? {
             Ok(at) => at,
             Err((store, sid, seq, clock)) => {
                 let page = store?.fetch(sid?, seq.saturating_sub(1), 1, 1).await.ok()?;
-                at(&records::delivery(page.into_iter().next()?, clock))
+                at(&records::to_delivery(page.into_iter().next()?, clock))
             }
         }
     }
@@ -71,7 +71,7 @@ impl Workers {
             let search = move |shard: &mut Shard| {
                 let entry = shard.sessions().at(shard.sessions().find(&client_id)?)?;
                 let (mut seen, mut best): (usize, Option<(u32, &Delivery)>) = (0, None);
-                for (_, id, body) in entry.session.waiting(from).take(PIECE) {
+                for (_, id, body) in entry.session.waiting(from).take(MESSAGES_PER_TURN) {
                     seen += 1;
                     let ranked = body.and_then(|body| Some((rank(id, body)?, body)));
                     best = ranked.filter(|(new, _)| wins(*new, best.map(|best| best.0))).or(best);
@@ -79,11 +79,11 @@ impl Workers {
                         break;
                     }
                 }
-                Some((best.map(|(rank, body)| (rank, body.clone())), seen < PIECE))
+                Some((best.map(|(rank, body)| (rank, body.clone())), seen < MESSAGES_PER_TURN))
             };
-            let (best, is_over) = self.ask_a_piece(self.worker_of(session), search).await.ok()??;
+            let (best, is_over) = self.call_paced(self.worker_of(session), search).await.ok()??;
             found = best.filter(|(new, _)| wins(*new, found.as_ref().map(|found| found.0))).or(found);
-            from += PIECE;
+            from += MESSAGES_PER_TURN;
             if is_over || matches!(found, Some((0, _))) {
                 return found.map(|(_, delivery)| delivery);
             }
@@ -93,7 +93,7 @@ impl Workers {
     /// Queues messages for one session only. Returns true once they are as durable as that session.
     pub async fn enqueue(&self, session: &str, messages: Vec<Message>) -> bool {
         let enqueue = move |shard: &mut Shard, slot: u32| shard.enqueue(slot, messages);
-        match self.on_session(session, enqueue).await.flatten() {
+        match self.with_session(session, enqueue).await.flatten() {
             Some(stored) => stored.await.unwrap_or(false),
             None => false,
         }
@@ -102,7 +102,7 @@ impl Workers {
     /// The QoS 2 messages of a session that wait for PUBREL.
     pub async fn unreleased(&self, session: &str) -> Vec<PacketId> {
         let ids = |shard: &mut Shard, slot: u32| Some(shard.sessions().at(slot)?.session.unreleased().collect());
-        self.on_session(session, ids).await.flatten().unwrap_or_default()
+        self.with_session(session, ids).await.flatten().unwrap_or_default()
     }
 
     /// Disconnects all clients, but no bridge (MQTT 5: 0x8B). The bridges can then pass on the wills and the last
@@ -110,7 +110,7 @@ impl Workers {
     pub async fn disconnect_clients(&self) {
         // In the second round, each worker has received what the others sent in the first.
         for worker in (0..2).flat_map(|_| (0..).take(self.workers())) {
-            let _ = self.ask_a_piece(worker, Shard::disconnect_clients).await; // a worker that has ended has no clients
+            let _ = self.call_paced(worker, Shard::disconnect_clients).await; // a worker that has ended has no clients
         }
     }
 }

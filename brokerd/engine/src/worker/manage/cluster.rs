@@ -4,13 +4,13 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use brokerd_base::registry::{
-    Boxed, Deletion, Epoch, Fetch, Fetched, Holder, LastWill, Loss, Owned, OwnedPage, Owners, Reception, Relayed,
-    WillPage, exclusive_filter,
+    Boxed, Deletion, Epoch, Fetch, Fetched, Holder, LastWill, LocalSessions, Loss, Owned, OwnedPage, RelayResult,
+    Relayed, WillPage, exclusive_filter,
 };
 use mqtt::message::SharedMessage;
 use tokio::sync::oneshot;
 
-use crate::listener::{Clients, Connected, Place};
+use crate::listener::{Clients, Connected, HandshakePermit};
 use crate::transport::StdSocket;
 use crate::worker::mailbox::command::{Command, Task};
 use crate::worker::mailbox::new_connections::Accepted;
@@ -20,17 +20,17 @@ use crate::worker::workers::{POLL_INTERVAL, Workers};
 
 impl Clients for Workers {
     fn run(&self, accepting: Boxed<'static, ()>) {
-        self.next_in_turn().start(Task::Listen(accepting));
+        self.next_mailbox().spawn(Task::Listen(accepting));
     }
 
-    fn accept(&self, socket: StdSocket, connected: Connected, place: Option<Place>) {
-        self.next_in_turn().start(Task::Greet(Accepted { socket, connected, place }));
+    fn accept(&self, socket: StdSocket, connected: Connected, place: Option<HandshakePermit>) {
+        self.next_mailbox().spawn(Task::Handshake(Accepted { socket, connected, permit: place }));
     }
 
     fn send_cut_off_away(&self) -> Boxed<'_, ()> {
         Box::pin(async {
-            for worker in self.numbers() {
-                let _ = self.ask(worker, Shard::send_cut_off_away).await; // a worker that has ended has no clients
+            for worker in self.worker_ids() {
+                let _ = self.call(worker, Shard::close_stopped_listeners).await; // a worker that has ended has no clients
             }
         })
     }
@@ -40,12 +40,12 @@ impl Clients for Workers {
     }
 }
 
-impl Owners for Workers {
+impl LocalSessions for Workers {
     fn superseded(&self, client_id: &Arc<str>, loss: Loss) -> Boxed<'_, ()> {
         self.supersede(client_id, loss)
     }
 
-    fn relayed(&self, relayed: Relayed) -> Boxed<'_, Reception> {
+    fn relayed(&self, relayed: Relayed) -> Boxed<'_, RelayResult> {
         Box::pin(self.take_relayed(relayed))
     }
 
@@ -62,7 +62,7 @@ impl Owners for Workers {
     }
 
     fn let_go(&self, client_id: &Arc<str>, epoch: Epoch) -> Boxed<'_, ()> {
-        Box::pin(self.let_go_of(client_id.clone(), epoch))
+        Box::pin(self.await_departure(client_id.clone(), epoch))
     }
 
     fn settle_outboxes(&self) -> Boxed<'_, ()> {
@@ -78,15 +78,15 @@ impl Owners for Workers {
     }
 
     fn send_will(&self, last: LastWill) -> Boxed<'_, ()> {
-        Box::pin(self.send_will_of(last))
+        Box::pin(self.send_held_will(last))
     }
 
     fn fetched(&self, fetch: Fetch) -> Boxed<'_, Fetched> {
-        Box::pin(self.page_of(fetch))
+        Box::pin(self.fetch_page(fetch))
     }
 
     fn taken(&self, owned: Owned, session_expiry: u32, from: String) -> Boxed<'_, bool> {
-        Box::pin(self.take_given(owned, session_expiry, from))
+        Box::pin(self.take_offered(owned, session_expiry, from))
     }
 
     fn owned(&self, cursor: u64, limit: usize) -> Boxed<'_, OwnedPage> {
@@ -97,13 +97,13 @@ impl Owners for Workers {
         let client_id = client_id.clone();
         Box::pin(async move {
             match exclusive_filter(&client_id) {
-                Some(_) => self.exclusives.owned_one(&client_id),
-                None => self.session_owned(&client_id).await,
+                Some(_) => self.exclusives.owner(&client_id),
+                None => self.session_owner(&client_id).await,
             }
         })
     }
     fn repeated(&self, message: &mqtt::Message) {
-        wills::repeat_for_recovered(&self.boxes, &Arc::new(message.clone()));
+        wills::redeliver_to_recovered(&self.mailboxes, &Arc::new(message.clone()));
     }
     fn owned_among(&self, ids: Vec<Arc<str>>) -> Boxed<'_, Vec<Owned>> {
         Box::pin(self.find_owned(ids))
@@ -112,51 +112,51 @@ impl Owners for Workers {
         Some(self)
     }
     fn has_later(&self, client_id: &Arc<str>, epoch: Epoch) -> Boxed<'_, Option<bool>> {
-        let (worker, client_id) = (self.boxes.worker_of(client_id), client_id.clone());
-        Box::pin(async move { self.ask(worker, move |shard| shard.has_later_than(&client_id, epoch)).await? })
+        let (worker, client_id) = (self.mailboxes.worker_of(client_id), client_id.clone());
+        Box::pin(async move { self.call(worker, move |shard| shard.has_later_session(&client_id, epoch)).await? })
     }
     fn is_stopping(&self) -> bool {
         self.is_stopping.load(Ordering::Acquire)
     }
     fn is_awaited(&self, client_id: &Arc<str>) -> Boxed<'_, bool> {
-        let (worker, client_id) = (self.boxes.worker_of(client_id), client_id.clone());
-        let ask = self.ask(worker, move |shard| shard.takeovers().pending().has(&client_id));
+        let (worker, client_id) = (self.mailboxes.worker_of(client_id), client_id.clone());
+        let ask = self.call(worker, move |shard| shard.takeovers().pending().has(&client_id));
         Box::pin(async { ask.await.unwrap_or(false) }) // a worker that has ended has no clients
     }
 }
 
 impl Workers {
-    pub(crate) fn next_in_turn(&self) -> &Mailbox {
-        let turn = self.next.fetch_add(1, Ordering::Relaxed);
-        self.boxes.of(u16::try_from(turn % self.boxes.iter().len()).unwrap_or(0))
+    pub(crate) fn next_mailbox(&self) -> &Mailbox {
+        let turn = self.next_worker.fetch_add(1, Ordering::Relaxed);
+        self.mailboxes.get(u16::try_from(turn % self.mailboxes.iter().len()).unwrap_or(0))
     }
 
     pub(crate) async fn wills_page(&self, cursor: u64, limit: usize) -> WillPage {
         let worker = u16::try_from(cursor >> 32).unwrap_or(u16::MAX);
         let place = u32::try_from(cursor & u64::from(u32::MAX)).unwrap_or(u32::MAX);
-        if usize::from(worker) >= self.boxes.iter().len() {
+        if usize::from(worker) >= self.mailboxes.iter().len() {
             return (Vec::new(), None);
         }
-        let question = move |shard: &mut Shard| shard.wills_to_entrust(place, limit);
-        let (wills, next) = self.ask(worker, question).await.unwrap_or_default();
+        let question = move |shard: &mut Shard| shard.wills_to_replicate(place, limit);
+        let (wills, next) = self.call(worker, question).await.unwrap_or_default();
         let next = next.map_or((u64::from(worker) + 1) << 32, |place| u64::from(worker) << 32 | u64::from(place));
         (wills, Some(next))
     }
 
-    pub(crate) async fn send_will_of(&self, last: LastWill) {
+    pub(crate) async fn send_held_will(&self, last: LastWill) {
         let (worker, (done, is_done)) =
             (self.worker_of(last.event_of().unwrap_or(&last.client_id)), oneshot::channel());
-        self.boxes.of(worker).send(Command::SendHeldWill(last, done));
+        self.mailboxes.get(worker).send(Command::SendHeldWill(last, done));
         let _ = is_done.await; // the sender is dropped when the will is delivered, or when the worker ends
     }
 
     /// Completes when the messages that are now in the outboxes are settled. Messages for a single group do not count,
     /// because they may wait for the move that called this method.
     pub(crate) async fn await_outboxes(&self) {
-        for worker in self.numbers() {
-            let last = self.ask(worker, |shard| shard.outbox_mut().last()).await.unwrap_or(0);
+        for worker in self.worker_ids() {
+            let last = self.call(worker, |shard| shard.outbox_mut().last()).await.unwrap_or(0);
             let has_open = move |shard: &mut Shard| shard.outbox_mut().has_open_for_all(last);
-            while self.ask(worker, has_open).await == Some(true) {
+            while self.call(worker, has_open).await == Some(true) {
                 tokio::time::sleep(POLL_INTERVAL).await;
             }
         }
@@ -164,15 +164,15 @@ impl Workers {
 
     pub(crate) fn supersede(&self, client_id: &Arc<str>, loss: Loss) -> Boxed<'_, ()> {
         if let Some(filter) = exclusive_filter(client_id) {
-            if let Some(loser) = self.exclusives.superseded(client_id, loss.epoch) {
-                let mailbox = self.boxes.of(self.worker_of(&loser));
+            if let Some(loser) = self.exclusives.supersede(client_id, loss.epoch) {
+                let mailbox = self.mailboxes.get(self.worker_of(&loser));
                 mailbox.send(Command::ExclusiveLost { client_id: loser, filter: filter.to_owned() });
             }
             return Box::pin(std::future::ready(()));
         }
         let (done, is_done) = oneshot::channel();
-        let worker = self.boxes.worker_of(client_id);
-        self.boxes.of(worker).post(Mail::Superseded(client_id.clone(), loss, done));
+        let worker = self.mailboxes.worker_of(client_id);
+        self.mailboxes.get(worker).post(Mail::Superseded(client_id.clone(), loss, done));
         if loss.is_awaited || self.is_store_shared.load(Ordering::Relaxed) {
             Box::pin(async { drop(is_done.await) }) // a worker that has ended has disconnected its clients
         } else {
@@ -182,30 +182,30 @@ impl Workers {
 
     /// Ends the current turn of every worker, so that all routed messages are in the queues to workers and peers.
     pub(crate) async fn end_all_turns(&self) {
-        for worker in self.numbers() {
-            let _ = self.ask(worker, Shard::flush).await; // a worker that has ended has no messages
+        for worker in self.worker_ids() {
+            let _ = self.call(worker, Shard::flush).await; // a worker that has ended has no messages
         }
     }
 
     pub(crate) async fn knows_session(&self, client_id: Arc<str>) -> bool {
-        let worker = self.boxes.worker_of(&client_id);
+        let worker = self.mailboxes.worker_of(&client_id);
         let knows = move |shard: &mut Shard| {
             shard.sessions().find(&client_id).is_some() || shard.takeovers().pending().has(&client_id)
         };
-        self.ask(worker, knows).await == Some(true)
+        self.call(worker, knows).await == Some(true)
     }
 
-    pub(crate) async fn let_go_of(&self, client_id: Arc<str>, epoch: Epoch) {
+    pub(crate) async fn await_departure(&self, client_id: Arc<str>, epoch: Epoch) {
         self.end_all_turns().await;
-        let worker = self.boxes.worker_of(&client_id);
+        let worker = self.mailboxes.worker_of(&client_id);
         let mut last = None;
         loop {
             let client_id = client_id.clone();
             let look = move |shard: &mut Shard| {
-                let is_gone = shard.has_gone(&client_id, epoch, &mut last);
+                let is_gone = shard.try_finish_departure(&client_id, epoch, &mut last);
                 (is_gone, last)
             };
-            match self.ask(worker, look).await {
+            match self.call(worker, look).await {
                 Some((false, known)) => last = known,
                 Some((true, _)) | None => return,
             }

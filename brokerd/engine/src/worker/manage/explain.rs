@@ -2,11 +2,11 @@
 
 use std::net::{IpAddr, Ipv4Addr};
 
-use brokerd_access::auth::{Action, Check, Explained, Identity, Verdict};
+use brokerd_access::auth::{Action, AuthzExplanation, Check, Identity, Verdict};
 
 use crate::worker::sessions::entry::Entry;
 use crate::worker::sessions::history::RefusedRequest;
-use crate::worker::settings::rewrite::Who;
+use crate::worker::settings::rewrite::ClientNames;
 use crate::worker::shard::Shard;
 use crate::worker::workers::Workers;
 
@@ -29,13 +29,13 @@ pub struct AccessRequest {
 #[non_exhaustive]
 pub struct Explanation {
     pub verdict: Verdict,
-    pub explained: Explained,
+    pub explained: AuthzExplanation,
     /// The topic that was checked, if `[[rewrite]]` has changed it.
     pub rewritten: Option<String>,
 }
 
 impl AccessRequest {
-    fn describes(&self, entry: &Entry) -> bool {
+    fn matches(&self, entry: &Entry) -> bool {
         entry.username().unwrap_or_default() == self.user
             && self.tenant.as_ref().is_none_or(|tenant| tenant == entry.identity.tenant())
             && self.ip.is_none_or(|ip| ip.to_canonical() == entry.identity.ip())
@@ -43,11 +43,11 @@ impl AccessRequest {
 
     fn identity(&self, shard: &Shard) -> Identity {
         let entry = shard.sessions().by_id(&self.client_id);
-        if let Some(entry) = entry.filter(|entry| self.describes(entry)) {
+        if let Some(entry) = entry.filter(|entry| self.matches(entry)) {
             return entry.identity.clone();
         }
         let (tenant, ip) = (self.tenant.as_deref().unwrap_or_default(), self.ip.unwrap_or(Ipv4Addr::LOCALHOST.into()));
-        shard.policy().described(&self.client_id, tenant, &self.user, ip)
+        shard.policy().simulated_identity(&self.client_id, tenant, &self.user, ip)
     }
 }
 
@@ -56,18 +56,24 @@ impl Workers {
     pub async fn explain(&self, request: AccessRequest) -> Option<Explanation> {
         let asked = request.clone();
         let prepare = move |shard: &mut Shard| {
-            let who = Who { client_id: &asked.client_id, username: Some(&*asked.user).filter(|user| !user.is_empty()) };
+            let who = ClientNames {
+                client_id: &asked.client_id,
+                username: Some(&*asked.user).filter(|user| !user.is_empty()),
+            };
             let rewritten = match asked.is_publish {
-                true => shard.shared().rewrite.name(&asked.topic, who),
+                true => shard.shared().rewrite.topic(&asked.topic, who),
                 false => shard.shared().rewrite.filter(&asked.topic, who),
             };
             (shard.policy().clone(), asked.identity(shard), rewritten, shard.shared().settings.session.capabilities)
         };
         let (rules, identity, rewritten, capabilities) =
-            self.ask(self.boxes.worker_of(&request.client_id), prepare).await?;
+            self.call(self.mailboxes.worker_of(&request.client_id), prepare).await?;
         let topic = rewritten.as_deref().unwrap_or(&request.topic);
         if !request.is_publish && capabilities.check_filter(&mqtt::topic::expand_queue(topic), 0).is_err() {
-            let explained = Explained { why: "the keys of [mqtt] do not allow such a filter", ..Explained::default() };
+            let explained = AuthzExplanation {
+                why: "the keys of [mqtt] do not allow such a filter",
+                ..AuthzExplanation::default()
+            };
             return Some(Explanation { verdict: Verdict::Deny, explained, rewritten });
         }
         let action = match request.is_publish {
@@ -83,6 +89,6 @@ impl Workers {
     /// The recent refusals of a client, the oldest first.
     pub async fn refusals(&self, client_id: &str) -> Vec<RefusedRequest> {
         let read = |shard: &mut Shard, slot| shard.sessions().at(slot).map(|entry| entry.history.refusals().to_vec());
-        self.on_session(client_id, read).await.flatten().unwrap_or_default()
+        self.with_session(client_id, read).await.flatten().unwrap_or_default()
     }
 }

@@ -4,43 +4,43 @@
 use std::sync::Arc;
 
 use brokerd_base::registry::{Candidate, Replayed};
-use brokerd_base::router::{ForGroup, Mailboxes, Outcome, Terms, Ticket};
+use brokerd_base::router::{GroupDelivery, Mailboxes, Outcome, Selection, Ticket};
 use mqtt::MessageId;
 use mqtt::message::SharedMessage;
 use store::{Receipts, SessionHead};
 
 use crate::worker::shard::Shard;
-use crate::worker::shard::failover::candidate;
+use crate::worker::shard::failover::to_candidate;
 use crate::worker::workers::{POLL_INTERVAL, Workers};
 
 impl Workers {
     /// Acts on a new [`Service`].
     pub fn follow_service(&self) {
-        self.numbers().for_each(|worker| drop(self.ask_a_piece(worker, Shard::follow_service)));
+        self.worker_ids().for_each(|worker| drop(self.call_paced(worker, Shard::apply_service)));
     }
 
     /// Completes when no persistent session is about to begin or move, and all routed messages are in their queues.
     pub async fn quiesce(&self) {
-        while self.on_each(|shard| shard.takeovers_mut().connect_queue().has_in_progress()).await.contains(&true) {
+        while self.call_all(|shard| shard.takeovers_mut().connect_queue().has_in_progress()).await.contains(&true) {
             tokio::time::sleep(POLL_INTERVAL).await;
         }
-        self.on_each(Shard::flush).await; // what the other workers have just handed over
+        self.call_all(Shard::flush).await; // what the other workers have just handed over
     }
 
     /// Takes the messages that offline stores have missed, each with the shared groups that have received it.
     pub async fn take_missed(&self) -> Vec<(Replayed, Vec<Arc<str>>)> {
-        self.on_each(|shard| shard.outbox_mut().take_missed()).await.into_iter().flatten().collect()
+        self.call_all(|shard| shard.outbox_mut().take_missed()).await.into_iter().flatten().collect()
     }
 
     /// The stored messages that the workers still have in their outboxes, and will route themselves.
     pub async fn outbox_rows(&self) -> Vec<MessageId> {
-        self.on_each(|shard| shard.outbox_mut().open_rows()).await.into_iter().flatten().collect()
+        self.call_all(|shard| shard.outbox_mut().open_rows()).await.into_iter().flatten().collect()
     }
 
     /// Returns whether everything that the workers have changed is committed.
     pub async fn commit(&self) -> bool {
         let mut is_committed = true;
-        for committed in self.on_each(Shard::when_committed).await {
+        for committed in self.call_all(Shard::when_committed).await {
             is_committed &= committed.await == Ok(true);
         }
         is_committed
@@ -48,7 +48,7 @@ impl Workers {
 
     /// Sets the id of this node's ownership of its store. Call this before anything is loaded.
     pub async fn begin_tenure(&self, tenure: u64) {
-        self.on_each(move |shard| shard.begin_tenure(tenure)).await;
+        self.call_all(move |shard| shard.begin_tenure(tenure)).await;
     }
 
     /// Loads stored sessions. They receive messages, but do nothing else before [`Self::resume`].
@@ -56,16 +56,16 @@ impl Workers {
         let load = move |shard: &mut Shard, heads: Vec<SessionHead>| {
             heads.into_iter().for_each(|head| shard.load_session(head, &receipts))
         };
-        self.on_parts(heads, |head| &head.client_id, load).await;
+        self.call_sharded(heads, |head| &head.client_id, load).await;
     }
 
     pub async fn load_delayed(&self, delayed: Vec<store::Delayed>) {
-        self.on_parts(delayed, |kept| &kept.client_id, Shard::load_delayed).await;
+        self.call_sharded(delayed, |kept| &kept.client_id, Shard::load_delayed).await;
     }
 
     /// Returns whether every peer knows the current routes of this node, or sends it all messages.
     pub async fn await_routes(&self, version: u64) -> bool {
-        let Some(Some(known)) = self.ask(0, move |shard| shard.when_routes_known(version)).await else { return true };
+        let Some(Some(known)) = self.call(0, move |shard| shard.when_routes_known(version)).await else { return true };
         known.await != Ok(Outcome::TimedOut)
     }
 
@@ -74,17 +74,17 @@ impl Workers {
         let list = move |shard: &mut Shard| {
             let mut found = Vec::new();
             shard.sessions().walk(0, usize::MAX, |_, entry| {
-                found.extend((entry.sid().is_some() && (all || entry.is_moving())).then(|| candidate(entry)));
+                found.extend((entry.sid().is_some() && (all || entry.is_moving())).then(|| to_candidate(entry)));
             });
             found
         };
-        self.on_each(list).await.into_iter().flatten().collect()
+        self.call_all(list).await.into_iter().flatten().collect()
     }
 
     /// Compares sessions of another store with local ones. Deletes the local losers, and returns the remote losers.
     pub async fn contest(&self, theirs: Vec<Candidate>, wins_ties: bool, counts_loss: bool) -> Vec<Candidate> {
-        let contest = move |shard: &mut Shard, theirs| shard.contest(theirs, wins_ties, counts_loss);
-        self.on_parts(theirs, |candidate| &candidate.client_id, contest).await.into_iter().flatten().collect()
+        let contest = move |shard: &mut Shard, theirs| shard.resolve_conflicts(theirs, wins_ties, counts_loss);
+        self.call_sharded(theirs, |candidate| &candidate.client_id, contest).await.into_iter().flatten().collect()
     }
 
     /// Deletes sessions that have lost against those of another store.
@@ -93,17 +93,17 @@ impl Workers {
             for Candidate { client_id, epoch, .. } in losers {
                 let has_lost = |slot: &u32| shard.sessions().at(*slot).is_some_and(|entry| entry.epoch == epoch);
                 if let Some(slot) = shard.sessions().find(&client_id).filter(has_lost) {
-                    shard.lose(slot, counts_loss);
+                    shard.drop_superseded(slot, counts_loss);
                 }
             }
         };
-        self.on_parts(losers, |candidate| &candidate.client_id, concede).await;
+        self.call_sharded(losers, |candidate| &candidate.client_id, concede).await;
     }
 
     /// Delivers messages to the plain subscribers that lack them. Returns the shared groups that have received them
     /// here, as the index of the message and the hash of the group.
     pub async fn replay(&self, messages: Arc<[Replayed]>) -> Vec<(usize, u64)> {
-        self.on_each(move |shard| shard.replay(&messages)).await.into_iter().flatten().collect()
+        self.call_all(move |shard| shard.replay(&messages)).await.into_iter().flatten().collect()
     }
 
     /// The shared groups that match a topic and have a member on any node.
@@ -111,7 +111,7 @@ impl Workers {
         let list = move |shard: &mut Shard| {
             let groups = |message: &SharedMessage| {
                 let (terms, mut chosen) = (
-                    Terms { topic: message.topic(), key: 0, peers: shard.shared().forward.up(), here: true },
+                    Selection { topic: message.topic(), key: 0, peers: shard.shared().forward.up(), here: true },
                     Vec::new(),
                 );
                 shard.shared().index.groups().choose(&terms, &mut chosen);
@@ -119,7 +119,7 @@ impl Workers {
             };
             messages.iter().map(groups).collect()
         };
-        self.ask(0, list).await.unwrap_or_default()
+        self.call(0, list).await.unwrap_or_default()
     }
 
     /// Puts messages into an outbox, each for one member of a group. The last value is the key of the publisher.
@@ -127,17 +127,17 @@ impl Workers {
         let pass = move |shard: &mut Shard| {
             shard.begin_turn();
             for (message, group, key) in messages {
-                shard.redispatch(&message, &ForGroup { group, key, hops: 0, floor: 0 }, None);
+                shard.redispatch(&message, &GroupDelivery { group, key, hops: 0, floor: 0 }, None);
             }
         };
-        self.ask(0, pass).await;
+        self.call(0, pass).await;
     }
 
     /// Ends the waits for messages that a former member did not acknowledge.
     pub fn settle_tickets(&self, tickets: Vec<(Ticket, Outcome)>) {
-        for worker in self.numbers() {
+        for worker in self.worker_ids() {
             let own = tickets.iter().filter(|(ticket, _)| ticket.worker == worker);
-            self.boxes.settled(worker, own.map(|(ticket, outcome)| (ticket.token, *outcome)).collect());
+            self.mailboxes.settled(worker, own.map(|(ticket, outcome)| (ticket.token, *outcome)).collect());
         }
     }
 
@@ -145,14 +145,14 @@ impl Workers {
     /// may, because a store is offline.
     pub async fn resume(&self, origins: Option<Vec<u64>>) {
         let origins: Option<Arc<[u64]>> = origins.map(Into::into);
-        self.on_each(move |shard| shard.resume(origins.as_deref())).await;
+        self.call_all(move |shard| shard.resume(origins.as_deref())).await;
     }
 
     /// Closes all connections, and removes the stored sessions from memory, because this node has been fenced. The store
     /// keeps them.
     pub async fn evict(&self) {
-        self.on_each(Shard::close_all).await;
+        self.call_all(Shard::close_all).await;
         self.quiesce().await;
-        self.on_each(Shard::evict).await;
+        self.call_all(Shard::evict).await;
     }
 }

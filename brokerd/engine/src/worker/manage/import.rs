@@ -11,7 +11,7 @@ use crate::worker::shard::Shard;
 use crate::worker::shared::Shared;
 use crate::worker::workers::{POLL_INTERVAL, Workers};
 
-const PAGE: usize = 4096;
+const PAGE_SIZE: usize = 4096;
 
 /// While this value exists, the workers accept no CONNECT, read no client and run no timer. So no message, will or delayed
 /// message can miss a session or rule that is not loaded yet.
@@ -20,8 +20,8 @@ pub struct ImportPause(Workers);
 
 impl Drop for ImportPause {
     fn drop(&mut self) {
-        for worker in self.0.numbers() {
-            drop(self.0.ask_a_piece(worker, |shard| shard.set_importing(false)));
+        for worker in self.0.worker_ids() {
+            drop(self.0.call_paced(worker, |shard| shard.set_importing(false)));
         }
     }
 }
@@ -30,16 +30,16 @@ impl Workers {
     /// Also returns the client ids of all sessions, including those of bridges.
     pub async fn pause_for_import(&self) -> (ImportPause, Vec<Arc<str>>) {
         let pause = ImportPause(self.clone());
-        self.on_each(|shard| shard.set_importing(true)).await;
+        self.call_all(|shard| shard.set_importing(true)).await;
         self.quiesce().await;
         while self.has_arriving().await {
             tokio::time::sleep(POLL_INTERVAL).await; // each CONNECT has its own deadline
         }
-        self.on_each(Shard::stop_reading).await;
+        self.call_all(Shard::stop_reading).await;
         let (mut client_ids, mut from) = (Vec::new(), None);
         loop {
             let row = |entry: &Entry, _: &Shared, rows: &mut Vec<_>| rows.push(entry.session.client_id().clone());
-            let (page, next) = self.page(from, PAGE, row).await;
+            let (page, next) = self.session_page(from, PAGE_SIZE, row).await;
             client_ids.extend(page);
             if next.is_none() {
                 return (pause, client_ids);
@@ -50,7 +50,7 @@ impl Workers {
 
     /// Publishes `disconnected` for the restored sessions that had a connection, without waiting for their clients.
     pub async fn publish_interrupted(&self) {
-        while self.on_each(Shard::publish_interrupted).await.contains(&true) {
+        while self.call_all(Shard::publish_interrupted).await.contains(&true) {
             self.commit().await; // limits the rate to that of the store
         }
         self.quiesce().await;
@@ -67,7 +67,7 @@ impl Workers {
             subscriptions.retain(|granted| !entry.is_bridge() && !present.contains(&granted.filter));
             (!entry.clean_start && records::principal(&entry.identity) == principal).then_some(subscriptions)
         };
-        let Some(missing) = self.on_session(&client_id, missing).await.flatten() else { return false };
+        let Some(missing) = self.with_session(&client_id, missing).await.flatten() else { return false };
         for Granted { filter, options, .. } in missing {
             self.add_subscription(&client_id, filter.to_string(), options.qos as u8, true).await; // logs and counts a refusal
         }
@@ -76,6 +76,6 @@ impl Workers {
 
     /// Queues archived messages after [`Self::merge_subscriptions`]. Returns how many were queued.
     pub async fn merge_messages(&self, client_id: &str, messages: Vec<Stored>) -> u64 {
-        self.on_session(client_id, |shard, slot| shard.merge_messages(slot, messages)).await.unwrap_or(0)
+        self.with_session(client_id, |shard, slot| shard.merge_messages(slot, messages)).await.unwrap_or(0)
     }
 }

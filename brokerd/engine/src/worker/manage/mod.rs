@@ -1,14 +1,14 @@
 //! The methods of `Workers` for operators, bridges and the cluster. They process a limited number of sessions per turn.
 
 pub(crate) mod bridges;
+pub(crate) mod by_client_id;
 pub(crate) mod cluster;
 pub(crate) mod explain;
 pub(crate) mod failover;
-pub(crate) mod held;
 pub(crate) mod import;
-pub(crate) mod named;
 pub(crate) mod publish;
 pub(crate) mod query;
+pub(crate) mod queue_totals;
 pub(crate) mod reconfigure;
 pub(crate) mod redirect_clients;
 pub(crate) mod restore;

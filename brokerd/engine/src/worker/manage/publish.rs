@@ -25,8 +25,8 @@ impl Workers {
     /// Publishes a message that expires after `expires_in` seconds. Messages with the same `name` keep their order,
     /// because `name` selects the worker like a client id. Returns `None` if the node stops meanwhile.
     pub async fn publish(&self, name: &str, message: Message, expires_in: Option<u32>) -> Option<Published> {
-        let publish = move |shard: &mut Shard| shard.publish_of_operator(message, expires_in);
-        let (heard, kept) = match self.ask(self.worker_of(name), publish).await? {
+        let publish = move |shard: &mut Shard| shard.publish_for_operator(message, expires_in);
+        let (heard, kept) = match self.call(self.worker_of(name), publish).await? {
             Ok(routed) => routed,
             Err(reason) => return Some(Published::Refused(reason)),
         };
@@ -52,7 +52,7 @@ impl Workers {
         let (mut confirmations, mut refusal) = (Vec::new(), None);
         while !rest.is_empty() && refusal.is_none() {
             let stopping = EventBatch { refusal: Some(ReasonCode::ServerShuttingDown), ..EventBatch::default() };
-            let piece = self.ask(0, move |shard| shard.run_event_rules(rest)).await.unwrap_or(stopping);
+            let piece = self.call(0, move |shard| shard.run_event_rules(rest)).await.unwrap_or(stopping);
             confirmations.extend(piece.confirmations);
             (rest, refusal) = (piece.rest, piece.refusal);
         }

@@ -10,15 +10,15 @@ use crate::listener::Connected;
 use crate::worker::manage::view::{ClientView, Count, SubscriptionView};
 use crate::worker::parts::takeover::claims::holder_of;
 use crate::worker::sessions::entry::Entry;
-use crate::worker::sessions::history::{History, Last};
-use crate::worker::settings::own_queues::DEAD_LETTERS;
+use crate::worker::sessions::history::{History, LastConnection};
+use crate::worker::settings::custom_queues::DEAD_LETTERS;
 use crate::worker::shard::Shard;
 use crate::worker::shared::Shared;
 use crate::worker::workers::{Cursor, Page, Workers};
 
 impl Workers {
     pub async fn clients(&self, from: Option<Cursor>, limit: usize) -> Page<ClientView> {
-        self.page_of_clients(from, limit, |entry, shared, rows| rows.push(client_view(entry, shared))).await
+        self.client_page(from, limit, |entry, shared, rows| rows.push(client_view(entry, shared))).await
     }
 
     /// The clients of a page that exceed a minimum in `least`: queued, dropped, received or delivered messages. Other
@@ -31,16 +31,16 @@ impl Workers {
                 rows.push(client_view(entry, shared));
             }
         };
-        self.page_of_clients(from, limit, look).await
+        self.client_page(from, limit, look).await
     }
 
     /// The subscriptions of up to `limit` clients.
     pub async fn subscriptions(&self, from: Option<Cursor>, limit: usize) -> Page<SubscriptionView> {
-        self.page_of_clients(from, limit, |entry, _, rows| rows.extend(subscription_views(entry))).await
+        self.client_page(from, limit, |entry, _, rows| rows.extend(subscription_views(entry))).await
     }
 
     /// Like [`Self::session_page`], without the sessions of bridges.
-    pub(crate) async fn page_of_clients<T: Send + 'static>(
+    pub(crate) async fn client_page<T: Send + 'static>(
         &self,
         from: Option<Cursor>,
         limit: usize,
@@ -51,19 +51,19 @@ impl Workers {
                 rows_of(entry, shared, rows);
             }
         };
-        self.page(from, limit, rows_of).await
+        self.session_page(from, limit, rows_of).await
     }
 
     /// Rows for the next `limit` sessions of one worker. An invalid worker number gives no rows, because cursors come
     /// from outside.
-    pub(crate) async fn page<T: Send + 'static>(
+    pub(crate) async fn session_page<T: Send + 'static>(
         &self,
         from: Option<Cursor>,
         limit: usize,
         rows_of: impl Fn(&Entry, &Shared, &mut Vec<T>) + Send + 'static,
     ) -> Page<T> {
         let Cursor { worker, place } = from.unwrap_or_default();
-        if usize::from(worker) >= self.boxes.iter().len() {
+        if usize::from(worker) >= self.mailboxes.iter().len() {
             return (Vec::new(), None);
         }
         let question = move |shard: &mut Shard| {
@@ -71,8 +71,8 @@ impl Workers {
             let next = shard.sessions().walk(place, limit, |_, entry| rows_of(entry, shard.shared(), &mut rows));
             (rows, next)
         };
-        let (rows, next) = self.ask_a_piece(worker, question).await.unwrap_or_default();
-        let next_worker = || (usize::from(worker) + 1 < self.boxes.iter().len()).then_some(worker + 1);
+        let (rows, next) = self.call_paced(worker, question).await.unwrap_or_default();
+        let next_worker = || (usize::from(worker) + 1 < self.mailboxes.iter().len()).then_some(worker + 1);
         let next = match next {
             Some(place) => Some(Cursor { worker, place }),
             None => next_worker().map(|worker| Cursor { worker, place: 0 }),
@@ -83,19 +83,19 @@ impl Workers {
     pub async fn client(&self, client_id: &str) -> Option<ClientView> {
         let view =
             |shard: &mut Shard, slot: u32| shard.sessions().at(slot).map(|entry| client_view(entry, shard.shared()));
-        self.on_session(client_id, view).await?
+        self.with_session(client_id, view).await?
     }
 
     pub async fn subscriptions_of(&self, client_id: &str) -> Option<Vec<SubscriptionView>> {
         let views =
             |shard: &mut Shard, slot: u32| shard.sessions().at(slot).map(|entry| subscription_views(entry).collect());
-        self.on_session(client_id, views).await?
+        self.with_session(client_id, views).await?
     }
 
     /// Whether all workers respond. Never completes if a worker hangs.
     pub async fn answer(&self) -> bool {
-        for worker in self.numbers() {
-            if self.ask(worker, |_| ()).await.is_none() {
+        for worker in self.worker_ids() {
+            if self.call(worker, |_| ()).await.is_none() {
                 return false;
             }
         }
@@ -114,8 +114,8 @@ impl Workers {
     pub(crate) async fn count_sessions(&self, with_bridges: bool) -> Count {
         let of_worker = move |shard: &mut Shard| shard.count_sessions(with_bridges);
         let mut count = Count::default();
-        for worker in self.numbers() {
-            let (total, offline) = self.ask(worker, of_worker).await.unwrap_or_default();
+        for worker in self.worker_ids() {
+            let (total, offline) = self.call(worker, of_worker).await.unwrap_or_default();
             count.total += total;
             count.connected += total.saturating_sub(offline);
         }
@@ -131,7 +131,7 @@ impl Workers {
     /// Ends a session, even that of a bridge. The dead-letter queue of a bridge is deleted too.
     pub async fn delete_session(&self, client_id: &str) -> bool {
         let is_of_bridge =
-            self.on_session(client_id, |shard, slot| shard.sessions().at(slot).is_some_and(Entry::is_bridge));
+            self.with_session(client_id, |shard, slot| shard.sessions().at(slot).is_some_and(Entry::is_bridge));
         if is_of_bridge.await == Some(true) {
             self.end_session(&format!("{client_id}{DEAD_LETTERS}"), true).await;
         }
@@ -141,40 +141,40 @@ impl Workers {
     pub(crate) async fn end_session(&self, client_id: &str, even_of_bridge: bool) -> bool {
         let kick = move |shard: &mut Shard, slot: u32| {
             shard.begin_turn();
-            shard.say_and_drop(slot, mqtt::ReasonCode::AdministrativeAction);
+            shard.disconnect(slot, mqtt::ReasonCode::AdministrativeAction);
             if even_of_bridge || !shard.sessions().at(slot).is_some_and(Entry::is_bridge) {
-                shard.end(slot, Metric::SessionDiscarded);
+                shard.end_session(slot, Metric::SessionDiscarded);
             }
         };
-        self.on_session(client_id, kick).await.is_some()
+        self.with_session(client_id, kick).await.is_some()
     }
 
-    pub(crate) async fn on_session<T: Send + 'static>(
+    pub(crate) async fn with_session<T: Send + 'static>(
         &self,
         client_id: &str,
         question: impl FnOnce(&mut Shard, u32) -> T + Send + 'static,
     ) -> Option<T> {
-        let worker = self.boxes.worker_of(client_id);
+        let worker = self.mailboxes.worker_of(client_id);
         let client_id: Arc<str> = client_id.into();
         let question = move |shard: &mut Shard| {
             let slot = shard.sessions().find(&client_id)?;
             Some(question(shard, slot))
         };
-        self.ask(worker, question).await?
+        self.call(worker, question).await?
     }
 
     /// Whether this node has the session of a client, and no other node has taken it over.
     pub async fn has_session(&self, client_id: &str) -> bool {
         let is_here = |shard: &mut Shard, slot: u32| shard.sessions().at(slot).is_some_and(|entry| !entry.is_departing);
-        self.on_session(client_id, is_here).await.unwrap_or(false)
+        self.with_session(client_id, is_here).await.unwrap_or(false)
     }
 
     /// The sessions of bridges that the configuration of this node does not have.
     pub async fn unknown_bridges(&self) -> Vec<String> {
-        let mut found: Vec<String> = self.queue_troubles.unknown.lock().iter().cloned().collect();
+        let mut found: Vec<String> = self.queue_problems.unknown.lock().iter().cloned().collect();
         for at in (0..found.len()).rev() {
             if !self.has_session(&found[at]).await {
-                self.queue_troubles.unknown.lock().remove(&found.remove(at));
+                self.queue_problems.unknown.lock().remove(&found.remove(at));
             }
         }
         found
@@ -183,15 +183,15 @@ impl Workers {
     /// The client ids of full queues that refuse messages.
     #[must_use]
     pub fn full_queues(&self) -> Vec<String> {
-        self.queue_troubles.full.lock().iter().cloned().collect()
+        self.queue_problems.full.lock().iter().cloned().collect()
     }
 
-    pub(crate) async fn session_owned(&self, client_id: &str) -> Option<(Epoch, Holder)> {
+    pub(crate) async fn session_owner(&self, client_id: &str) -> Option<(Epoch, Holder)> {
         let owned = |shard: &mut Shard, slot: u32| {
             let entry = shard.sessions().at(slot)?;
             Some((entry.epoch, holder_of(&entry.identity.principal)))
         };
-        self.on_session(client_id, owned).await?
+        self.with_session(client_id, owned).await?
     }
 
     /// The client ids and exclusive filters that this node owns. `cursor` is a [`Cursor`] as one number.
@@ -199,7 +199,7 @@ impl Workers {
         let worker = u16::try_from(cursor >> 32).unwrap_or(u16::MAX);
         let place = u32::try_from(cursor & u64::from(u32::MAX)).unwrap_or(u32::MAX);
         let to_cursor = |worker: u64, place: u64| worker << 32 | place;
-        let workers = self.boxes.iter().len();
+        let workers = self.mailboxes.iter().len();
         if usize::from(worker) >= workers {
             let (rows, next) = self.exclusives.page(place as usize, limit);
             return (rows, next.map(|next| to_cursor(workers as u64, next as u64)));
@@ -211,10 +211,10 @@ impl Workers {
         // A registrar must also know the CONNECTs in progress that it has not granted itself. They are read first, because each of
         // them turns into a session.
         let granted = match place {
-            0 => self.ask(worker, |shard| shard.takeovers().pending().granted()).await,
+            0 => self.call(worker, |shard| shard.takeovers().pending().granted()).await,
             _ => None,
         };
-        let (mut rows, next) = self.page(Some(Cursor { worker, place }), limit, row).await;
+        let (mut rows, next) = self.session_page(Some(Cursor { worker, place }), limit, row).await;
         rows.extend(granted.unwrap_or_default());
         // Exclusive subscriptions follow after the sessions of the last worker.
         let next = next.map_or((workers as u64, 0), |next| (next.worker.into(), next.place.into()));
@@ -225,7 +225,7 @@ impl Workers {
 pub(crate) fn client_view(entry: &Entry, shared: &Shared) -> ClientView {
     let Entry { session, history, conn, .. } = entry;
     let (in_flight, awaiting_release, queued, queued_bytes) = session.depths();
-    let (connected, last) = (conn.as_ref().map(|conn| &conn.connected), history.last());
+    let (connected, last) = (conn.as_ref().map(|conn| &conn.connected), history.last_connection());
     let (connected_at, disconnected_at) = match connected {
         Some(_) => (history.since(), 0),
         None => (last.map_or(0, |last| last.connected_at), history.since()),
@@ -234,8 +234,8 @@ pub(crate) fn client_view(entry: &Entry, shared: &Shared) -> ClientView {
     ClientView {
         client_id: session.client_id().clone(),
         username: entry.username().map(Into::into),
-        peername: connected.map(Connected::peername).or_else(|| last.map(Last::peername)).unwrap_or_default(),
-        listener: connected.map(Connected::listener).or_else(|| last.map(Last::listener)).unwrap_or_default(),
+        peername: connected.map(Connected::peername).or_else(|| last.map(LastConnection::peername)).unwrap_or_default(),
+        listener: connected.map(Connected::listener).or_else(|| last.map(LastConnection::listener)).unwrap_or_default(),
         protocol_level: entry.protocol_level(),
         clean_start: entry.clean_start,
         keepalive: keepalive.or_else(|| last.map(|last| last.keep_alive)).unwrap_or_default(),

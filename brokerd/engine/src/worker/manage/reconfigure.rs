@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use brokerd_config::Config;
 
-use crate::worker::settings::rewrite::{Automatic, Rewrite};
+use crate::worker::settings::rewrite::{AutoSubscription, Rewrite};
 use crate::worker::settings::settings;
 use crate::worker::shard::Shard;
 use crate::worker::shared::Shared;
@@ -14,19 +14,19 @@ impl Workers {
     /// Makes all workers use the limits and rewrite rules of `config`, and the current access rules. Keys that need a
     /// restart must have their running values.
     pub async fn reconfigure(&self, config: &Config) {
-        let Some(old) = self.ask(0, |shard| shard.shared().clone()).await else { return }; // the node is stopping
-        let settings = settings(config, self.queue_troubles.clone());
+        let Some(old) = self.call(0, |shard| shard.shared().clone()).await else { return }; // the node is stopping
+        let settings = settings(config, self.queue_problems.clone());
         let rewrite = Rewrite::new(&config.rewrite, settings.decode);
-        let automatic = config.auto_subscribe.iter().map(Automatic::new).collect();
-        let new = Arc::new(Shared { settings, rewrite, automatic, ..Shared::clone(&old) });
+        let automatic = config.auto_subscribe.iter().map(AutoSubscription::new).collect();
+        let new = Arc::new(Shared { settings, rewrite, auto_subscribe: automatic, ..Shared::clone(&old) });
         let mut former = Vec::new();
-        for worker in self.numbers() {
+        for worker in self.worker_ids() {
             let new = new.clone();
             let exchange = move |shard: &mut Shard| {
                 shard.reconfigure(new);
-                shard.exchange_rules()
+                shard.reload_policy()
             };
-            former.push(self.ask(worker, exchange).await);
+            former.push(self.call(worker, exchange).await);
         }
         // Freeing the rules of a million users takes a while, so a separate thread does it.
         drop(brokerd_base::blocking(move || drop(former)));
@@ -36,10 +36,10 @@ impl Workers {
     /// now, and returns their number.
     pub async fn follow_listeners(&self) -> u64 {
         let mut closed = 0;
-        for worker in self.numbers() {
+        for worker in self.worker_ids() {
             let mut place = Some(0);
             while let Some(from) = place {
-                let Ok((next, more)) = self.ask_a_piece(worker, move |shard| shard.follow_listeners(from)).await else {
+                let Ok((next, more)) = self.call_paced(worker, move |shard| shard.reload_listeners(from)).await else {
                     break; // the node is stopping
                 };
                 (place, closed) = (next, closed + more);

@@ -4,12 +4,12 @@ use store::{Batch, Op, Outcome, Store, StoreError};
 use tokio::sync::oneshot;
 
 use crate::worker::shard::Shard;
-use crate::worker::shard::operate::Removed;
+use crate::worker::shard::operate::RemovedRetained;
 use crate::worker::shard::restore::Restored;
 use crate::worker::workers::Workers;
 
 #[derive(Debug, Default)]
-pub struct Cleaned {
+pub struct CleanedPage {
     pub messages: usize,
     pub next: Option<String>,
 }
@@ -24,10 +24,10 @@ impl Workers {
         filter: Option<String>,
         after: Option<String>,
         limit: usize,
-    ) -> Result<Cleaned, StoreError> {
+    ) -> Result<CleanedPage, StoreError> {
         let remove = move |shard: &mut Shard| shard.remove_retained(filter.as_deref(), after.as_deref(), limit);
-        let Some(Removed { ops, next, store }) = self.ask(0, remove).await else {
-            return Ok(Cleaned::default()); // the node is stopping
+        let Some(RemovedRetained { ops, next, store }) = self.call(0, remove).await else {
+            return Ok(CleanedPage::default()); // the node is stopping
         };
         let messages = ops.len();
         if let Some(store) = store.filter(|_| messages > 0) {
@@ -35,19 +35,19 @@ impl Workers {
             self.hand_changes_over().await;
             commit(&store, ops).await?;
         }
-        Ok(Cleaned { messages, next })
+        Ok(CleanedPage { messages, next })
     }
 
     pub async fn take_up(&self, restored: Vec<Restored>) {
         for (worker, restored) in (0..).zip(restored) {
             // A worker that has ended needs no data.
-            let _ = self.ask(worker, move |shard| shard.restore(restored)).await;
+            let _ = self.call(worker, move |shard| shard.restore(restored)).await;
         }
     }
 
     pub async fn hand_changes_over(&self) {
-        for worker in self.numbers() {
-            let _ = self.ask(worker, Shard::submit).await; // a worker that has ended has submitted everything
+        for worker in self.worker_ids() {
+            let _ = self.call(worker, Shard::submit).await; // a worker that has ended has submitted everything
         }
     }
 }

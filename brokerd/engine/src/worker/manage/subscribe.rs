@@ -1,7 +1,7 @@
 //! Subscriptions that operators make for a client. They are authorized, counted and stored like the client's own, and
 //! its UNSUBSCRIBE ends them.
 
-use brokerd_access::auth::{Action, Check, Known, Recheck};
+use brokerd_access::auth::{Action, CacheView, Check, Recheck};
 use mqtt::{Qos, topic};
 
 use crate::worker::shard::Shard;
@@ -30,7 +30,7 @@ impl Workers {
                 shard.shared().settings.session.capabilities.max_qos,
             ))
         };
-        let (rules, identity, client, max_qos) = self.on_session(client_id, describe).await??;
+        let (rules, identity, client, max_qos) = self.with_session(client_id, describe).await??;
         let Some(qos) = Qos::from_bits(qos) else { return Some(Err("the QoS must be 0, 1 or 2")) };
         if !topic::valid_filter(&filter) {
             return Some(Err("not a valid topic filter"));
@@ -39,18 +39,18 @@ impl Workers {
         let check = Check { qos: qos.min(max_qos) as u8, ..Check::new(client_id, &identity, action) };
         let decisions = rules.ask_about(&check, client).await;
         let is_undecided =
-            matches!(rules.recheck(&check, Known::any(&decisions)), Recheck::Unavailable | Recheck::Suspended);
+            matches!(rules.recheck(&check, CacheView::any(&decisions)), Recheck::Unavailable | Recheck::Suspended);
         if is_undecided && !is_restored {
             return Some(Err("a source of permissions is empty or has not answered: see `brokerctl alarms list`"));
         }
         let decisions = (!is_undecided).then_some(decisions);
         let subscribe = move |shard: &mut Shard, slot| shard.subscribe_for_operator(slot, &filter, qos, decisions);
-        self.on_session(client_id, subscribe).await
+        self.with_session(client_id, subscribe).await
     }
 
     /// Returns whether there was such a subscription, or `None` if the client has no session here.
     pub async fn unsubscribe(&self, client_id: &str, filter: String) -> Option<bool> {
         let unsubscribe = move |shard: &mut Shard, slot| shard.unsubscribe_for_operator(slot, &filter);
-        self.on_session(client_id, unsubscribe).await
+        self.with_session(client_id, unsubscribe).await
     }
 }

@@ -64,7 +64,7 @@ pub struct Count {
 
 /// The messages that a node holds for clients. A message for several clients counts once for each.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Held {
+pub struct QueueTotals {
     /// Sent at QoS 1 or 2, and not fully acknowledged.
     pub in_flight: u64,
     /// Queued or sent, and still needed.

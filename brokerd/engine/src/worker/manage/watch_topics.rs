@@ -11,17 +11,17 @@ impl Workers {
     /// The samples of each worker since the last call with this `watch`. The first call starts the watch.
     pub async fn watch_topics(&self, watch: u64, filter: &str) -> Result<Vec<Samples>, TooManyWatches> {
         let (filter, mut all) = (Arc::<str>::from(filter), Vec::new());
-        for worker in self.numbers() {
+        for worker in self.worker_ids() {
             let filter = filter.clone();
             let read = move |shard: &mut Shard| shard.read_samples(watch, &filter);
-            all.extend(self.ask(worker, read).await.transpose()?);
+            all.extend(self.call(worker, read).await.transpose()?);
         }
         Ok(all)
     }
 
     pub async fn end_topic_watch(&self, watch: u64) {
-        for worker in self.numbers() {
-            self.ask(worker, move |shard| shard.tracer_mut().topic_sampler().end(watch)).await;
+        for worker in self.worker_ids() {
+            self.call(worker, move |shard| shard.tracer_mut().topic_sampler().end(watch)).await;
         }
     }
 }

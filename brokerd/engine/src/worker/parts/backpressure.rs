@@ -21,7 +21,7 @@ const SLOW_CHECK_INTERVAL: u64 = 10_000;
 
 /// The sessions of all workers for which publishers wait, by worker and slot.
 #[derive(Default)]
-pub(crate) struct AllBacklogs {
+pub(crate) struct NodeBacklogs {
     /// Usually 0, and then nobody takes the lock.
     count: AtomicUsize,
     sessions: Mutex<HashMap<(u16, u32), WaitingPublishers>>,
@@ -44,17 +44,17 @@ pub(crate) struct QueueState {
 }
 
 impl QueueState {
-    pub(crate) fn of(entry: &Entry) -> Self {
+    pub(crate) fn new(entry: &Entry) -> Self {
         let (_, _, messages, bytes) = entry.session.depths();
         Self { messages, bytes, delivered: entry.history.delivered }
     }
 
-    pub(crate) const fn has_quarters(self, quarters: usize, limits: &QueueLimits) -> bool {
+    pub(crate) const fn reaches_quarters(self, quarters: usize, limits: &QueueLimits) -> bool {
         self.messages * 4 >= limits.depth * quarters || self.bytes * 4 >= limits.bytes * quarters
     }
 
     /// `delivered` plus half of the waiting messages: at least 1, and at most a quarter of the limit.
-    fn goal(self, limits: &QueueLimits) -> u64 {
+    fn delivery_goal(self, limits: &QueueLimits) -> u64 {
         self.delivered + (self.messages.min(limits.depth / 2) as u64).div_ceil(2).max(1)
     }
 }
@@ -70,7 +70,7 @@ pub(crate) struct FlowChange {
 
 struct Backlog {
     /// When to check the session again. Timers with another time are stale.
-    until: Time,
+    check_at: Time,
     /// The number of delivered messages that it must reach by then, so that publishers continue to wait.
     goal: u64,
     /// Bytes written since the last check. This counts too, because large messages are few.
@@ -83,8 +83,8 @@ struct Backlog {
 
 #[derive(Default)]
 pub(crate) struct Backpressure {
-    worker: u16,
-    all: Arc<AllBacklogs>,
+    node_backlogs: u16,
+    all: Arc<NodeBacklogs>,
     backlogs: HashMap<u32, Backlog>,
     checks: Timers,
     /// Full queues that refuse messages, with their filters in the index.
@@ -94,14 +94,14 @@ pub(crate) struct Backpressure {
     /// Connections that are not read until the full queue has capacity again.
     paused: HashSet<SessionHandle>,
     /// Paused publishers, with the peers whose queues they wait for. Capacity in other queues does not resume them.
-    feeders: HashMap<SessionHandle, PeerSet>,
+    peer_waits: HashMap<SessionHandle, PeerSet>,
     /// Whether a message has entered a peer's full queue. The outputs of rules have no connection of their own.
-    has_fed_full_peer: bool,
+    has_hit_full_peer: bool,
 }
 
 impl Backpressure {
-    pub(crate) fn new(worker: u16, all: Arc<AllBacklogs>) -> Self {
-        Self { worker, all, ..Self::default() }
+    pub(crate) fn new(worker: u16, all: Arc<NodeBacklogs>) -> Self {
+        Self { node_backlogs: worker, all, ..Self::default() }
     }
 
     /// Whether no session of this worker has a backlog or refuses messages.
@@ -111,7 +111,7 @@ impl Backpressure {
     }
 
     #[inline]
-    pub(crate) fn backlogs_of_node(&self) -> usize {
+    pub(crate) fn backlog_count(&self) -> usize {
         self.all.count.load(Ordering::Relaxed)
     }
 
@@ -143,7 +143,7 @@ impl Backpressure {
     }
 
     /// Like [`Self::wait_for`], for publishers on other nodes, which wait for `done`.
-    pub(crate) fn hold_for(&mut self, subscribers: &[Subscriber], done: Option<&Arc<OnDelivered>>) {
+    pub(crate) fn hold_receipt(&mut self, subscribers: &[Subscriber], done: Option<&Arc<OnDelivered>>) {
         let Some(done) = done.filter(|_| !self.is_idle()) else { return };
         for subscriber in subscribers {
             if let Some(backlog) = self.backlogs.get_mut(&subscriber.session).filter(|it| !it.is_slow) {
@@ -152,7 +152,7 @@ impl Backpressure {
         }
     }
 
-    pub(crate) fn note_written(&mut self, slot: u32, bytes: usize) {
+    pub(crate) fn record_written(&mut self, slot: u32, bytes: usize) {
         if let Some(backlog) = self.backlogs.get_mut(&slot) {
             backlog.written += bytes;
         }
@@ -167,16 +167,17 @@ impl Backpressure {
         wait: u64,
         now: Time,
     ) -> Option<FlowChange> {
-        let key = (self.worker, session.slot);
+        let key = (self.node_backlogs, session.slot);
         match self.backlogs.get(&session.slot) {
-            None if queue.has_quarters(2, limits) && wait > 0 => {
-                let (until, goal) = (now.after_millis(wait), queue.goal(limits));
-                self.backlogs.insert(key.1, Backlog { until, goal, written: 0, is_slow: false, receipts: Vec::new() });
+            None if queue.reaches_quarters(2, limits) && wait > 0 => {
+                let (until, goal) = (now.after_millis(wait), queue.delivery_goal(limits));
+                self.backlogs
+                    .insert(key.1, Backlog { check_at: until, goal, written: 0, is_slow: false, receipts: Vec::new() });
                 self.checks.set(until, session);
                 self.all.sessions.lock().insert(key, WaitingPublishers::default());
                 self.all.count.fetch_add(1, Ordering::Relaxed);
             }
-            Some(_) if !queue.has_quarters(1, limits) => return self.end_backlog(session.slot),
+            Some(_) if !queue.reaches_quarters(1, limits) => return self.end_backlog(session.slot),
             Some(it) if !it.is_slow && (queue.messages >= limits.depth * 2 || queue.bytes * 4 >= limits.bytes * 3) => {
                 self.all.sessions.lock().entry(key).and_modify(|waiting| waiting.are_paused = true);
             }
@@ -194,7 +195,7 @@ impl Backpressure {
     }
 
     pub(crate) fn first_check(&self) -> Option<Time> {
-        self.checks.first()
+        self.checks.next_due()
     }
 
     /// The next session that is due for a check, and has not kept up. `queue_of` takes a slot.
@@ -207,15 +208,15 @@ impl Backpressure {
     ) -> Option<(u32, FlowChange)> {
         loop {
             let (until, session) = self.checks.pop_due(now)?;
-            let backlog = self.backlogs.get_mut(&session.slot).filter(|backlog| backlog.until == until);
+            let backlog = self.backlogs.get_mut(&session.slot).filter(|backlog| backlog.check_at == until);
             let Some((backlog, queue)) = backlog.zip(queue_of(session.slot)) else { continue };
             let written = std::mem::take(&mut backlog.written);
             let keeps_up = !backlog.is_slow && (queue.delivered >= backlog.goal || written >= limits.bytes / 4);
             // A slow client is checked again too, so that its alarm stays.
-            backlog.until = now.after_millis(if keeps_up { wait } else { wait.max(SLOW_CHECK_INTERVAL) });
-            self.checks.set(backlog.until, session);
+            backlog.check_at = now.after_millis(if keeps_up { wait } else { wait.max(SLOW_CHECK_INTERVAL) });
+            self.checks.set(backlog.check_at, session);
             if keeps_up {
-                backlog.goal = queue.goal(limits);
+                backlog.goal = queue.delivery_goal(limits);
             } else if std::mem::replace(&mut backlog.is_slow, true) {
                 return Some((session.slot, FlowChange::default()));
             } else {
@@ -227,7 +228,7 @@ impl Backpressure {
     }
 
     fn release_publishers(&self, slot: u32) -> WaitingPublishers {
-        let waiting = self.all.sessions.lock().remove(&(self.worker, slot));
+        let waiting = self.all.sessions.lock().remove(&(self.node_backlogs, slot));
         waiting.inspect(|_| _ = self.all.count.fetch_sub(1, Ordering::Relaxed)).unwrap_or_default()
     }
 
@@ -254,14 +255,14 @@ impl Backpressure {
     }
 
     /// Pauses a publisher whose message has entered the full queue of one of these peers.
-    pub(crate) fn add_feeder(&mut self, publisher: Option<SessionHandle>, peers: PeerSet) {
-        (self.to_pause, self.has_fed_full_peer) = (publisher.map(|session| session.slot), true);
-        self.feeders.extend(publisher.map(|session| (session, peers)));
+    pub(crate) fn pause_for_peers(&mut self, publisher: Option<SessionHandle>, peers: PeerSet) {
+        (self.to_pause, self.has_hit_full_peer) = (publisher.map(|session| session.slot), true);
+        self.peer_waits.extend(publisher.map(|session| (session, peers)));
     }
 
     /// Whether [`Self::pause_for_peers`] was called since the last call of this method.
-    pub(crate) fn take_fed_full_peer(&mut self) -> bool {
-        std::mem::take(&mut self.has_fed_full_peer)
+    pub(crate) fn take_hit_full_peer(&mut self) -> bool {
+        std::mem::take(&mut self.has_hit_full_peer)
     }
 
     /// Whether this connection has published to a full queue since the last call.
@@ -279,15 +280,15 @@ impl Backpressure {
     }
 
     #[cfg(test)]
-    pub(crate) fn paused(&self) -> usize {
+    pub(crate) fn paused_count(&self) -> usize {
         self.paused.len()
     }
 
     /// Calls `resume` for each paused publisher, unless it waits for peers that are still congested.
     pub(crate) fn resume_all(&mut self, is_congested: impl Fn(PeerSet) -> bool, mut resume: impl FnMut(SessionHandle)) {
-        self.feeders.retain(|session, peers| self.paused.contains(session) && is_congested(*peers));
+        self.peer_waits.retain(|session, peers| self.paused.contains(session) && is_congested(*peers));
         for session in std::mem::take(&mut self.paused) {
-            if self.feeders.contains_key(&session) { self.pause(session) } else { resume(session) }
+            if self.peer_waits.contains_key(&session) { self.pause(session) } else { resume(session) }
         }
     }
 }
@@ -323,18 +324,18 @@ mod tests {
     }
 
     #[test]
-    fn publishers_pause_at_twice_the_limit_and_resume_below_a_quarter() {
+    fn publishers_pause_and_resume_at_thresholds() {
         let (mut backpressure, limits, matches) = with_backlog();
         assert!(backpressure.update(READER, queue(200, 0), &limits, 1000, Time(1)).is_none());
         backpressure.awaited_receivers(&matches, Some(1));
         assert!(backpressure.must_pause(1));
         assert!(backpressure.update(READER, queue(25, 175), &limits, 1000, Time(2)).is_none());
         let released = backpressure.update(READER, queue(24, 176), &limits, 1000, Time(3)).unwrap().released;
-        assert_eq!((released.tickets.len(), released.are_paused, backpressure.backlogs_of_node()), (1, true, 0));
+        assert_eq!((released.tickets.len(), released.are_paused, backpressure.backlog_count()), (1, true, 0));
     }
 
     #[test]
-    fn nobody_waits_for_a_reader_that_misses_its_goal() {
+    fn slow_subscriber_releases_publishers() {
         let (mut backpressure, limits, matches) = with_backlog();
         assert!(backpressure.next_slow(|_| Some(queue(50, 25)), &limits, 1000, Time(1000)).is_none());
         let (_, change) = backpressure.next_slow(|_| Some(queue(50, 49)), &limits, 1000, Time(2000)).unwrap();
@@ -344,9 +345,9 @@ mod tests {
     }
 
     #[test]
-    fn feeder_of_a_full_peer_stays_paused_until_that_peer_has_room() {
+    fn publisher_stays_paused_while_peer_is_full() {
         let (mut backpressure, mut resumed) = (Backpressure::default(), Vec::new());
-        backpressure.add_feeder(Some(READER), PeerSet::default().with(PeerSlot(1)));
+        backpressure.pause_for_peers(Some(READER), PeerSet::default().with(PeerSlot(1)));
         [READER, SessionHandle { slot: 1, ..READER }].into_iter().for_each(|session| backpressure.pause(session));
         for is_congested in [true, false] {
             backpressure.resume_all(|_| is_congested, |session| resumed.push((is_congested, session.slot)));

@@ -12,14 +12,14 @@ use brokerd_base::time::wall_millis;
 use mqtt::{Message, MessageId, Time, topic};
 use platform::hash::HashSet;
 
-use crate::worker::parts::client_log::limit_texts::allows;
+use crate::worker::parts::client_log::limit_texts::limit_text;
 use crate::worker::settings::DelayLimits;
 
 /// The longest delay, 497 days as in EMQX. A larger number is a time in seconds since 1970.
-const MAX_VALUE: u64 = 42_949_670;
+const MAX_DELAY_SECS: u64 = 42_949_670;
 /// How many milliseconds due messages wait for a full store. After that they are published anyway, because they may be
 /// what fills the store.
-const WAIT_LIMIT: u64 = 60_000;
+const MAX_STORE_WAIT: u64 = 60_000;
 /// Stands for the client id in delayed messages of operators, to whom no rules apply. No client has an empty id.
 pub(crate) const OPERATOR: &str = "";
 
@@ -36,10 +36,9 @@ impl DelayedBudget {
     }
 }
 
-
 /// A delayed message with its publisher, whose permissions are checked again when the message is due.
 pub(crate) struct DelayedMessage {
-    pub(crate) at: Time,
+    pub(crate) due: Time,
     /// Keeps the order of messages that are due at the same time.
     pub(crate) number: u64,
     pub(crate) message: Message,
@@ -66,7 +65,7 @@ impl PartialOrd for DelayedMessage {
 impl Ord for DelayedMessage {
     /// Reversed, so that the heap returns the earliest message first.
     fn cmp(&self, other: &Self) -> Ordering {
-        (other.at, other.number).cmp(&(self.at, self.number))
+        (other.due, other.number).cmp(&(self.due, self.number))
     }
 }
 
@@ -91,8 +90,8 @@ pub fn delayed_topic(name: &str) -> Option<&str> {
 /// Returns the delay in seconds and the inner topic. `now` is in seconds since 1970.
 pub(crate) fn parse_delay(name: &str, now: u64) -> Option<(u64, &str)> {
     let (number, inner) = topic::parse_delayed(name)?;
-    let delay = if number <= MAX_VALUE { number } else { number.saturating_sub(now) };
-    (delay <= MAX_VALUE).then_some((delay, inner))
+    let delay = if number <= MAX_DELAY_SECS { number } else { number.saturating_sub(now) };
+    (delay <= MAX_DELAY_SECS).then_some((delay, inner))
 }
 
 impl DelayedMessages {
@@ -100,7 +99,7 @@ impl DelayedMessages {
         Self { budget, ..Self::default() }
     }
 
-    pub(crate) fn has_room(&self, size: usize, limits: DelayLimits) -> bool {
+    pub(crate) fn has_capacity(&self, size: usize, limits: DelayLimits) -> bool {
         self.budget.messages() < limits.messages && self.budget.bytes.load(Relaxed).saturating_add(size) <= limits.bytes
     }
 
@@ -112,10 +111,10 @@ impl DelayedMessages {
         }
         self.release(size);
         Err(match messages >= limits.messages {
-            true => allows(&format!("{messages} messages are delayed"), "mqtt.max_delayed", limits.messages as u64),
+            true => limit_text(&format!("{messages} messages are delayed"), "mqtt.max_delayed", limits.messages as u64),
             false => {
                 let what = format!("{bytes} bytes are delayed, one more message has {size}");
-                allows(&what, "mqtt.max_delayed_bytes", limits.bytes as u64)
+                limit_text(&what, "mqtt.max_delayed_bytes", limits.bytes as u64)
             }
         })
     }
@@ -133,7 +132,7 @@ impl DelayedMessages {
     pub(crate) fn push(&mut self, at: Time, message: Message, client_id: Arc<str>, identity: Identity) {
         self.last_number += 1;
         self.heap.push(DelayedMessage {
-            at,
+            due: at,
             number: self.last_number,
             message,
             client_id,
@@ -146,12 +145,12 @@ impl DelayedMessages {
         self.heap.push(message);
     }
 
-    pub(crate) fn first(&self) -> Option<Time> {
-        self.heap.peek().map(|held| held.at.max(self.not_before))
+    pub(crate) fn next_due(&self) -> Option<Time> {
+        self.heap.peek().map(|held| held.due.max(self.not_before))
     }
 
     pub(crate) fn pop_due(&mut self, now: Time) -> Option<DelayedMessage> {
-        if self.first()? > now {
+        if self.next_due()? > now {
             return None;
         }
         let held = self.heap.pop();
@@ -168,12 +167,12 @@ impl DelayedMessages {
     /// Pauses due messages while the store is full, because offline sessions would miss them. All of them wait, so that
     /// their order is kept.
     pub(crate) fn pause_for_store(&mut self, now: Time, is_full: impl FnOnce() -> bool) {
-        if self.first().is_none_or(|first| first > now) {
+        if self.next_due().is_none_or(|first| first > now) {
             return;
         }
         if !is_full() {
             self.full_since = None;
-        } else if now.since(*self.full_since.get_or_insert(now)) < WAIT_LIMIT {
+        } else if now.since(*self.full_since.get_or_insert(now)) < MAX_STORE_WAIT {
             self.not_before = now.after_secs(1);
         }
     }
@@ -195,7 +194,7 @@ impl DelayedMessages {
     pub(crate) fn age(&mut self, millis: u64, mut save: impl FnMut(&DelayedMessage)) {
         for mut held in std::mem::take(&mut self.heap) {
             if self.is_restored(held.message.id) {
-                held.at = held.at.before_millis(millis);
+                held.due = held.due.before_millis(millis);
                 held.message.expires_at = held.message.expires_at.map(|at| at.before_millis(millis));
                 save(&held);
             }
@@ -233,7 +232,7 @@ mod tests {
     }
 
     #[test]
-    fn budget_limits_messages_and_bytes_of_all_workers() {
+    fn budget_is_shared_by_workers() {
         let (first, limits) = (DelayedMessages::default(), DelayLimits { messages: 2, bytes: 100 });
         let second = DelayedMessages::new(first.budget.clone());
         assert!(first.reserve(60, limits).is_ok());
@@ -241,14 +240,14 @@ mod tests {
         assert!(second.reserve(40, limits).is_ok());
         assert!(first.reserve(0, limits).unwrap_err().starts_with("2 messages"));
         first.release(60);
-        assert!(!first.has_room(61, limits) && first.has_room(60, limits));
+        assert!(!first.has_capacity(61, limits) && first.has_capacity(60, limits));
     }
 
     #[test]
-    fn full_store_delays_due_messages_in_order_up_to_a_limit() {
+    fn full_store_delays_due_messages_boundedly() {
         let mut delayed = DelayedMessages::default();
         [(5, "second"), (5, "third"), (1, "first")].into_iter().for_each(|(at, topic)| push(&mut delayed, at, topic));
-        for (now, expected) in [(10, &[][..]), (10 + WAIT_LIMIT, &["first", "second", "third"])] {
+        for (now, expected) in [(10, &[][..]), (10 + MAX_STORE_WAIT, &["first", "second", "third"])] {
             delayed.pause_for_store(Time(now), || true);
             let due: Vec<_> = std::iter::from_fn(|| delayed.pop_due(Time(now))).collect();
             assert_eq!(due.iter().map(|it| it.message.topic()).collect::<Vec<_>>(), expected);
@@ -256,7 +255,7 @@ mod tests {
     }
 
     #[test]
-    fn delay_is_in_seconds_or_up_to_a_time() {
+    fn delay_is_relative_or_absolute() {
         let now = 1_700_000_000;
         for (name, expected) in [
             ("$delayed/0/a", Some((0, "a"))),

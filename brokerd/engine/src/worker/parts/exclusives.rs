@@ -14,7 +14,7 @@ pub(crate) struct Exclusives(Mutex<Table>);
 
 #[derive(Default)]
 struct Table {
-    places: HashMap<Arc<str>, usize>,
+    by_key: HashMap<Arc<str>, usize>,
     rows: Slab<Row>,
 }
 
@@ -29,14 +29,14 @@ enum State {
     /// A claim is pending, and the client may have given up. Only one claim per key may run at a time, because the
     /// registrar keeps only the last one.
     Claiming {
-        lost: Epoch,
+        lost_at: Epoch,
         is_wanted: bool,
     },
     Held(Epoch),
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Reserved {
+pub(crate) enum Reservation {
     Held,
     /// Claim the key, then report the result to [`Exclusives::finish_claim`].
     Claim,
@@ -45,16 +45,16 @@ pub(crate) enum Reserved {
 }
 
 impl Exclusives {
-    pub(crate) fn reserve(&self, key: &Arc<str>, client_id: &Arc<str>) -> Reserved {
+    pub(crate) fn reserve(&self, key: &Arc<str>, client_id: &Arc<str>) -> Reservation {
         let mut table = self.0.lock();
         let Some(row) = table.row(key) else {
-            let state = State::Claiming { lost: Epoch(0), is_wanted: true };
+            let state = State::Claiming { lost_at: Epoch(0), is_wanted: true };
             let place = table.rows.insert(Row { key: key.clone(), client_id: client_id.clone(), state });
-            table.places.insert(key.clone(), place);
-            return Reserved::Claim;
+            table.by_key.insert(key.clone(), place);
+            return Reservation::Claim;
         };
         let is_held = matches!(row.state, State::Held(_)) && row.client_id == *client_id;
-        if is_held { Reserved::Held } else { Reserved::Taken }
+        if is_held { Reservation::Held } else { Reservation::Taken }
     }
 
     /// Gives a filter back to a stored session, unless a client holds it. A pending claim for it fails.
@@ -66,10 +66,10 @@ impl Exclusives {
     }
 
     /// Reports the result of a claim. Returns whether the client now has the filter.
-    pub(crate) fn settle(&self, key: &Arc<str>, granted: Option<Epoch>) -> bool {
+    pub(crate) fn finish_claim(&self, key: &Arc<str>, granted: Option<Epoch>) -> bool {
         let mut table = self.0.lock();
         let Some(row) = table.row(key).filter(|row| matches!(row.state, State::Claiming { .. })) else { return false };
-        let State::Claiming { lost, is_wanted: true } = row.state else {
+        let State::Claiming { lost_at: lost, is_wanted: true } = row.state else {
             table.remove(key);
             return false;
         };
@@ -82,7 +82,7 @@ impl Exclusives {
     }
 
     /// Ends a client's subscription. Returns the epoch to release, if any.
-    pub(crate) fn let_go(&self, key: &str, client_id: &str) -> Option<Epoch> {
+    pub(crate) fn release(&self, key: &str, client_id: &str) -> Option<Epoch> {
         let mut table = self.0.lock();
         let row = table.row(key).filter(|row| *row.client_id == *client_id)?;
         match &mut row.state {
@@ -99,11 +99,11 @@ impl Exclusives {
     }
 
     /// Reports that another node owns the filter since `epoch`. Returns the client that lost it.
-    pub(crate) fn superseded(&self, key: &str, epoch: Epoch) -> Option<Arc<str>> {
+    pub(crate) fn supersede(&self, key: &str, epoch: Epoch) -> Option<Arc<str>> {
         let mut table = self.0.lock();
         let row = table.row(key)?;
         match &mut row.state {
-            State::Claiming { lost, .. } => {
+            State::Claiming { lost_at: lost, .. } => {
                 *lost = epoch.max(*lost);
                 None
             }
@@ -117,7 +117,7 @@ impl Exclusives {
         table.row(key).is_some_and(|row| matches!(row.state, State::Held(_)) && *row.client_id == *client_id)
     }
 
-    pub(crate) fn owned_one(&self, key: &str) -> Option<(Epoch, Holder)> {
+    pub(crate) fn owner(&self, key: &str) -> Option<(Epoch, Holder)> {
         let owned = self.0.lock().row(key)?.owned()?;
         Some((owned.epoch, owned.holder))
     }
@@ -140,11 +140,11 @@ impl Row {
 
 impl Table {
     fn row(&mut self, key: &str) -> Option<&mut Row> {
-        self.rows.get_mut(*self.places.get(key)?)
+        self.rows.get_mut(*self.by_key.get(key)?)
     }
 
     fn remove(&mut self, key: &str) -> Option<Arc<str>> {
-        let place = self.places.remove(key)?;
+        let place = self.by_key.remove(key)?;
         let gone = self.rows.try_remove(place)?;
         if self.rows.is_empty() {
             *self = Self::default();
@@ -157,65 +157,65 @@ impl Table {
 mod tests {
     use super::*;
 
-    fn names() -> (Exclusives, Arc<str>, Arc<str>, Arc<str>) {
+    fn fixture() -> (Exclusives, Arc<str>, Arc<str>, Arc<str>) {
         (Exclusives::default(), "\0t".into(), "ann".into(), "bob".into())
     }
 
     #[test]
-    fn the_first_client_has_it_until_it_lets_go() {
-        let (table, key, ann, bob) = names();
-        assert_eq!((table.reserve(&key, &ann), table.reserve(&key, &bob)), (Reserved::Claim, Reserved::Taken));
-        assert!(table.settle(&key, Some(Epoch(5))));
-        assert_eq!((table.reserve(&key, &ann), table.reserve(&key, &bob)), (Reserved::Held, Reserved::Taken));
-        assert_eq!(table.owned_one(&key), Some((Epoch(5), Holder::of("ann"))));
-        assert_eq!(table.let_go(&key, &bob), None, "it is not his");
-        assert_eq!(table.let_go(&key, &ann), Some(Epoch(5)));
-        assert_eq!((table.owned_one(&key), table.reserve(&key, &bob)), (None, Reserved::Claim));
+    fn first_client_holds_filter_until_release() {
+        let (table, key, ann, bob) = fixture();
+        assert_eq!((table.reserve(&key, &ann), table.reserve(&key, &bob)), (Reservation::Claim, Reservation::Taken));
+        assert!(table.finish_claim(&key, Some(Epoch(5))));
+        assert_eq!((table.reserve(&key, &ann), table.reserve(&key, &bob)), (Reservation::Held, Reservation::Taken));
+        assert_eq!(table.owner(&key), Some((Epoch(5), Holder::of("ann"))));
+        assert_eq!(table.release(&key, &bob), None, "it is not his");
+        assert_eq!(table.release(&key, &ann), Some(Epoch(5)));
+        assert_eq!((table.owner(&key), table.reserve(&key, &bob)), (None, Reservation::Claim));
     }
 
     #[test]
     fn unwanted_exclusive_claim_is_not_held() {
-        let (table, key, ann, bob) = names();
+        let (table, key, ann, bob) = fixture();
         table.reserve(&key, &ann);
-        assert_eq!(table.let_go(&key, &ann), None, "nothing to release yet");
-        assert_eq!(table.reserve(&key, &bob), Reserved::Taken, "one claim at a time");
-        assert!(!table.settle(&key, Some(Epoch(5))));
+        assert_eq!(table.release(&key, &ann), None, "nothing to release yet");
+        assert_eq!(table.reserve(&key, &bob), Reservation::Taken, "one claim at a time");
+        assert!(!table.finish_claim(&key, Some(Epoch(5))));
         table.reserve(&key, &bob);
-        assert_eq!(table.superseded(&key, Epoch(7)), None);
-        assert!(!table.settle(&key, Some(Epoch(6))));
+        assert_eq!(table.supersede(&key, Epoch(7)), None);
+        assert!(!table.finish_claim(&key, Some(Epoch(6))));
         table.reserve(&key, &bob);
-        assert!(!table.settle(&key, None));
+        assert!(!table.finish_claim(&key, None));
         assert_eq!(table.page(0, 10), (Vec::new(), None));
     }
 
     #[test]
     fn restored_subscription_beats_a_pending_claim() {
-        let (table, key, ann, bob) = names();
+        let (table, key, ann, bob) = fixture();
         table.reserve(&key, &bob);
         table.restore(&key, &ann, Epoch(3));
-        assert!(!table.settle(&key, Some(Epoch(5))));
+        assert!(!table.finish_claim(&key, Some(Epoch(5))));
         table.restore(&key, &bob, Epoch(4));
-        assert_eq!(table.owned_one(&key), Some((Epoch(3), Holder::of("ann"))));
+        assert_eq!(table.owner(&key), Some((Epoch(3), Holder::of("ann"))));
     }
 
     #[test]
-    fn a_higher_epoch_elsewhere_takes_it_and_a_lower_one_does_not() {
-        let (table, key, ann, _) = names();
+    fn only_higher_epoch_supersedes() {
+        let (table, key, ann, _) = fixture();
         table.reserve(&key, &ann);
-        table.settle(&key, Some(Epoch(5)));
-        assert_eq!(table.superseded(&key, Epoch(5)), None);
+        table.finish_claim(&key, Some(Epoch(5)));
+        assert_eq!(table.supersede(&key, Epoch(5)), None);
         assert!(table.is_held_by(&key, &ann));
-        assert_eq!(table.superseded(&key, Epoch(6)), Some(ann.clone()));
+        assert_eq!(table.supersede(&key, Epoch(6)), Some(ann.clone()));
         assert!(!table.is_held_by(&key, &ann));
     }
 
     #[test]
-    fn pages_hold_every_row_once() {
-        let (table, _, ann, _) = names();
+    fn pages_list_every_row_once() {
+        let (table, _, ann, _) = fixture();
         let keys: Vec<Arc<str>> = (0..25).map(|number| format!("\0{number}").into()).collect();
         for key in &keys {
             table.reserve(key, &ann);
-            table.settle(key, Some(Epoch(1)));
+            table.finish_claim(key, Some(Epoch(1)));
         }
         let (mut found, mut next) = (Vec::new(), Some(0));
         while let Some(place) = next {

@@ -16,7 +16,7 @@ use crate::worker::sessions::table::{SessionHandle, Sessions};
 pub(crate) struct GroupMembers {
     offline: BTreeMap<Arc<str>, BTreeSet<u32>>,
     /// Offline members from a store or another node. Only the bodies of their messages tell the group.
-    unread: BTreeSet<u32>,
+    unloaded: BTreeSet<u32>,
     has_timer: bool,
     /// The group after which [`Self::next_group`] continues.
     cursor: Option<Arc<str>>,
@@ -25,14 +25,14 @@ pub(crate) struct GroupMembers {
     /// Sessions whose queues grew in this turn, and whether they are half full.
     to_check: Vec<(u32, bool)>,
     /// Queue entries that stay stored until other members have the messages, by session and number of the reassignment.
-    passing: BTreeMap<(Sid, u64), Vec<Change>>,
-    last_passing: u64,
+    reassigning: BTreeMap<(Sid, u64), Vec<Change>>,
+    last_reassignment: u64,
 }
 
 impl GroupMembers {
     pub(crate) fn add_offline(&mut self, group: &Arc<str>, slot: u32, lacks_bodies: bool) {
         self.offline.entry(group.clone()).or_default().insert(slot);
-        self.unread.extend(lacks_bodies.then_some(slot));
+        self.unloaded.extend(lacks_bodies.then_some(slot));
     }
 
     pub(crate) fn remove_offline(&mut self, group: &str, slot: u32) {
@@ -57,19 +57,19 @@ impl GroupMembers {
     }
 
     /// Takes the offline members whose bodies can be read now.
-    pub(crate) fn take_unread(
+    pub(crate) fn take_unloaded(
         &mut self,
         sessions: &Sessions,
         must_wait: impl Fn(&Entry) -> bool,
     ) -> Vec<SessionHandle> {
         let offline = |slot: u32| sessions.at(slot).filter(|entry| entry.conn.is_none());
-        let taken = self.unread.extract_if(.., |slot| !offline(*slot).is_some_and(&must_wait));
+        let taken = self.unloaded.extract_if(.., |slot| !offline(*slot).is_some_and(&must_wait));
         taken.filter_map(|slot| Some(offline(slot)?.handle(slot))).collect()
     }
 
     /// Returns whether the caller must start the timer that redistributes messages.
     pub(crate) fn needs_timer(&mut self) -> bool {
-        !(self.offline.is_empty() && self.unread.is_empty() || std::mem::replace(&mut self.has_timer, true))
+        !(self.offline.is_empty() && self.unloaded.is_empty() || std::mem::replace(&mut self.has_timer, true))
     }
 
     pub(crate) const fn end_timer(&mut self) {
@@ -100,17 +100,17 @@ impl GroupMembers {
     }
 
     /// Returns the key under which [`Self::end_reassign`] returns these entries.
-    pub(crate) fn begin_passing(&mut self, sid: Sid, entries: Vec<Change>) -> (Sid, u64) {
-        self.last_passing += 1;
-        self.passing.insert((sid, self.last_passing), entries);
-        (sid, self.last_passing)
+    pub(crate) fn begin_reassign(&mut self, sid: Sid, entries: Vec<Change>) -> (Sid, u64) {
+        self.last_reassignment += 1;
+        self.reassigning.insert((sid, self.last_reassignment), entries);
+        (sid, self.last_reassignment)
     }
 
-    pub(crate) fn end_passing(&mut self, key: (Sid, u64)) -> Option<Vec<Change>> {
-        self.passing.remove(&key)
+    pub(crate) fn end_reassign(&mut self, key: (Sid, u64)) -> Option<Vec<Change>> {
+        self.reassigning.remove(&key)
     }
 
-    pub(crate) fn end_all_passing(&mut self, sid: Sid) -> Vec<Change> {
-        self.passing.extract_if((sid, 0)..=(sid, u64::MAX), |_, _| true).flat_map(|(_, entries)| entries).collect()
+    pub(crate) fn end_all_reassigns(&mut self, sid: Sid) -> Vec<Change> {
+        self.reassigning.extract_if((sid, 0)..=(sid, u64::MAX), |_, _| true).flat_map(|(_, entries)| entries).collect()
     }
 }

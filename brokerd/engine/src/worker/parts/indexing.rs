@@ -4,7 +4,7 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 
 use brokerd_base::registry::Epoch;
-use mqtt::session::{Ended, Granted, Long, Requested};
+use mqtt::session::{Ended, FilterBatch, Granted, Requested};
 use mqtt::{PacketId, ReasonCode};
 
 use crate::worker::sessions::table::SessionHandle;
@@ -17,15 +17,15 @@ pub(crate) const MAX_CHANGES_PER_CLIENT: usize = 256;
 #[derive(Default)]
 pub(crate) struct Indexing {
     /// The number of changes since the last flush.
-    pub(crate) made: usize,
-    pub(crate) waiting: VecDeque<Late>,
+    pub(crate) changes: usize,
+    pub(crate) postponed: VecDeque<PostponedWork>,
 }
 
-pub(crate) enum Late {
-    Live(Box<Making>),
-    Ending(Ending),
+pub(crate) enum PostponedWork {
+    Subscribe(Box<SubscribeProgress>),
+    Unsubscribe(UnsubscribeProgress),
     /// Subscriptions of an ended session in this slot.
-    Gone(u32, Ended),
+    Unindex(u32, Ended),
     /// A client that has used up its budget of rule steps for the turn. The index does not change.
     Deferred(SessionHandle),
 }
@@ -33,38 +33,38 @@ pub(crate) enum Late {
 impl Indexing {
     /// Whether the index may still contain ended subscriptions.
     pub(crate) fn is_behind(&self) -> bool {
-        !self.waiting.is_empty()
+        !self.postponed.is_empty()
     }
 
     /// Whether a SUBSCRIBE or UNSUBSCRIBE of this session is unfinished. Its later packets must wait.
     pub(crate) fn is_busy_with(&self, session: SessionHandle) -> bool {
         self.is_behind()
-            && self.waiting.iter().any(|late| match late {
-                Late::Live(making) => making.session == session,
-                Late::Ending(ending) => ending.session == session,
-                Late::Deferred(deferred) => *deferred == session,
-                Late::Gone(..) => false,
+            && self.postponed.iter().any(|late| match late {
+                PostponedWork::Subscribe(making) => making.session == session,
+                PostponedWork::Unsubscribe(ending) => ending.session == session,
+                PostponedWork::Deferred(deferred) => *deferred == session,
+                PostponedWork::Unindex(..) => false,
             })
     }
 
     /// Makes the other packets of a client wait for the next turn.
     pub(crate) fn defer(&mut self, session: SessionHandle) {
-        self.waiting.push_back(Late::Deferred(session));
+        self.postponed.push_back(PostponedWork::Deferred(session));
     }
 
     /// Reserves changes for this turn. Returns how many of the wanted ones may be made now.
-    pub(crate) fn begin(&mut self, wanted: usize) -> usize {
-        let count = wanted.min(MAX_CHANGES_PER_TURN - self.made);
-        self.made += count;
+    pub(crate) fn reserve(&mut self, wanted: usize) -> usize {
+        let count = wanted.min(MAX_CHANGES_PER_TURN - self.changes);
+        self.changes += count;
         count
     }
 
-    pub(crate) fn go_on_later(&mut self, making: Making) {
-        self.waiting.push_back(Late::Live(Box::new(making)));
+    pub(crate) fn postpone_subscribe(&mut self, making: SubscribeProgress) {
+        self.postponed.push_back(PostponedWork::Subscribe(Box::new(making)));
     }
 
-    pub(crate) fn end_later(&mut self, ending: Ending) {
-        self.waiting.push_back(Late::Ending(ending));
+    pub(crate) fn postpone_unsubscribe(&mut self, ending: UnsubscribeProgress) {
+        self.postponed.push_back(PostponedWork::Unsubscribe(ending));
     }
 }
 
@@ -84,20 +84,20 @@ pub(crate) struct PendingSuback {
     pub(crate) revoked: Vec<Granted>,
 }
 
-pub(crate) struct Making {
+pub(crate) struct SubscribeProgress {
     pub(crate) session: SessionHandle,
     pub(crate) requested: std::vec::IntoIter<Requested>,
     /// The unprocessed part of a large request.
-    pub(crate) long: Option<Box<Long>>,
-    pub(crate) answer: PendingSuback,
+    pub(crate) remainder: Option<Box<FilterBatch>>,
+    pub(crate) suback: PendingSuback,
     /// The version of the newest route added so far.
     pub(crate) version: u64,
 }
 
 /// An UNSUBSCRIBE in progress, with many filters.
-pub(crate) struct Ending {
+pub(crate) struct UnsubscribeProgress {
     pub(crate) session: SessionHandle,
     /// The epoch of the requesting connection.
     pub(crate) epoch: Epoch,
-    pub(crate) long: Box<Long>,
+    pub(crate) remainder: Box<FilterBatch>,
 }

@@ -6,9 +6,9 @@ use std::sync::Arc;
 use brokerd_access::auth::{Identity, Principal};
 use brokerd_base::metrics::{Counters, Metric};
 use brokerd_base::registry::ClientEvent;
-use brokerd_base::rulebook::Active;
+use brokerd_base::rulebook::ActiveRules;
 use brokerd_base::time::wall_millis;
-use brokerd_base::trace::{About, Traces};
+use brokerd_base::trace::{EventContext, Traces};
 use mqtt::publisher::Publisher;
 use mqtt::{Message, ReasonCode, Receipt, Time, codec};
 use rules::{Context, Destination, Event, Input, Limits, Outcome, Output, Publication, Verdict};
@@ -18,13 +18,13 @@ use crate::worker::parts::presence::NODE_FAILED;
 use crate::worker::sessions::table::{SessionHandle, Sessions};
 
 /// Well below the step limit of a rule, so that two expensive messages never share a turn.
-const STEPS_OF_TURN: usize = rules::MAX_STEPS / 4;
+const MAX_STEPS_PER_TURN: usize = rules::MAX_STEPS / 4;
 /// Stands for the client id in delayed messages of rules. No rule runs for them, because their chain is forgotten. No client
 /// may have this id.
-pub(crate) const RULE: &str = rules::TOPIC_PREFIX;
+pub(crate) const RULE_CLIENT_ID: &str = rules::TOPIC_PREFIX;
 
 pub(crate) struct RuleRunner {
-    active: Option<Arc<Active>>,
+    active: Option<Arc<ActiveRules>>,
     /// The last client, its turn, and the steps that it has used. A worker handles the packets of one read in a row.
     spent: Option<((Option<SessionHandle>, Time), usize)>,
     worker: u16,
@@ -39,7 +39,7 @@ impl RuleRunner {
     }
 
     /// Returns whether these rules need events about clients.
-    pub(crate) fn follow(&mut self, active: Option<Arc<Active>>) -> bool {
+    pub(crate) fn set_rules(&mut self, active: Option<Arc<ActiveRules>>) -> bool {
         self.active = active;
         self.active.as_ref().is_some_and(|active| active.has_events())
     }
@@ -48,7 +48,7 @@ impl RuleRunner {
     /// without a connection.
     pub(crate) fn charge(&mut self, client: (Option<SessionHandle>, Time), steps: usize) -> bool {
         let steps = steps + self.spent.filter(|(last, _)| *last == client).map_or(0, |(_, steps)| steps);
-        self.spent = (steps < STEPS_OF_TURN).then_some((client, steps));
+        self.spent = (steps < MAX_STEPS_PER_TURN).then_some((client, steps));
         self.spent.is_none()
     }
 
@@ -68,10 +68,10 @@ impl RuleRunner {
         sender: Sender<'_>,
         limits: &codec::Limits,
         now: Time,
-    ) -> (Option<Box<Ruled>>, usize) {
+    ) -> (Option<Box<RuleResult>>, usize) {
         let entry = if let Sender::Connected(slot) = sender { sessions.at(slot) } else { None };
         let (client, port) = match sender {
-            Sender::Absent(client_id, identity) => (Some((client_id, identity)), None),
+            Sender::Offline(client_id, identity) => (Some((client_id, identity)), None),
             _ => (
                 entry.map(|entry| (&**entry.session.client_id(), &entry.identity)),
                 entry.and_then(|entry| Some(entry.conn.as_ref()?.connected.peer().port())),
@@ -93,12 +93,12 @@ impl RuleRunner {
         self.evaluate(Input::Message(&publication), limits, publication.at)
     }
 
-    pub(crate) fn run_event(&self, event: &Context, limits: &codec::Limits) -> (Option<Box<Ruled>>, usize) {
+    pub(crate) fn run_event(&self, event: &Context, limits: &codec::Limits) -> (Option<Box<RuleResult>>, usize) {
         self.evaluate(Input::Context(event), limits, wall_millis())
     }
 
     /// Returns an output if it has to be routed. Console outputs go to the log.
-    pub(crate) fn take_routable(&self, active: &Active, output: Output) -> Option<Output> {
+    pub(crate) fn take_routable(&self, active: &ActiveRules, output: Output) -> Option<Output> {
         let (rule, payload) = (output.rule, output.message.payload());
         match output.destination {
             Destination::Nowhere => self.count_failed(active, rule),
@@ -117,7 +117,7 @@ impl RuleRunner {
     }
 
     /// Returns the result, and the number of steps.
-    fn evaluate(&self, input: Input<'_>, decode: &codec::Limits, now: u64) -> (Option<Box<Ruled>>, usize) {
+    fn evaluate(&self, input: Input<'_>, decode: &codec::Limits, now: u64) -> (Option<Box<RuleResult>>, usize) {
         let Some(active) = &self.active else { return (None, 0) };
         let limits = Limits {
             max_packet_size: decode.max_packet_size as usize,
@@ -148,7 +148,7 @@ impl RuleRunner {
         }
         (
             (is_rejected || !outputs.is_empty())
-                .then(|| Box::new(Ruled { active: active.clone(), outputs, is_rejected })),
+                .then(|| Box::new(RuleResult { active: active.clone(), outputs, is_rejected })),
             steps,
         )
     }
@@ -157,7 +157,7 @@ impl RuleRunner {
     fn trace_rule(&self, rule: &str, input: Input<'_>, verdict: Verdict<'_>) {
         let (publisher, topic) = (input.publisher(), Some(input.topic()).filter(|topic| !topic.is_empty()));
         let (client, user) = (publisher.map(|it| it.client_id), publisher.and_then(|it| it.username));
-        self.traces.tell(&About { client, user, topic, ..About::default() }, "rule", |fields| {
+        self.traces.tell(&EventContext { client, user, topic, ..EventContext::default() }, "rule", |fields| {
             fields.text_if("topic", topic);
             fields.text("rule", rule);
             match verdict {
@@ -169,7 +169,7 @@ impl RuleRunner {
     }
 
     /// Raises the rule's alarm for a dropped output, because no publisher learns of the loss.
-    pub(crate) fn note_lost(&self, active: &Active, rule: usize, output: &Message, reason: ReasonCode) {
+    pub(crate) fn record_lost(&self, active: &ActiveRules, rule: usize, output: &Message, reason: ReasonCode) {
         self.count_failed(active, rule);
         active.stats[rule].note_error(
             &format_args!("an output was dropped: {}", reason.text()),
@@ -178,15 +178,15 @@ impl RuleRunner {
         );
     }
 
-    pub(crate) fn count_failed(&self, active: &Active, rule: usize) {
+    pub(crate) fn count_failed(&self, active: &ActiveRules, rule: usize) {
         self.counters.inc(Metric::RulesOutputsDropped);
         active.stats[rule].note_failed_action(self.worker);
     }
 }
 
 /// The result of the rules for one message. No output is routed yet.
-pub(crate) struct Ruled {
-    pub(crate) active: Arc<Active>,
+pub(crate) struct RuleResult {
+    pub(crate) active: Arc<ActiveRules>,
     pub(crate) outputs: Vec<Output>,
     pub(crate) is_rejected: bool,
 }
@@ -232,7 +232,7 @@ pub(crate) fn event_contexts(event: &ClientEvent, id: u128) -> Vec<Context> {
 pub(crate) enum Sender<'s> {
     Connected(u32),
     /// The client of a will or a delayed message.
-    Absent(&'s str, &'s Identity),
+    Offline(&'s str, &'s Identity),
     Operator,
 }
 
@@ -243,10 +243,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn client_is_deferred_after_the_steps_of_a_turn() {
+    fn client_is_deferred_after_step_budget() {
         let mut runner =
             RuleRunner::new(0, "n1".into(), brokerd_base::metrics::Metrics::default().block(), Arc::default());
-        let (pump, half) = (Some(SessionHandle { slot: 0, incarnation: 1 }), STEPS_OF_TURN / 2);
+        let (pump, half) = (Some(SessionHandle { slot: 0, incarnation: 1 }), MAX_STEPS_PER_TURN / 2);
         let turns = [(pump, 1), (pump, 1), (pump, 1), (pump, 2), (None, 2), (None, 2)];
         assert_eq!(
             turns.map(|(client, now)| runner.charge((client, Time(now)), half)),
@@ -265,7 +265,7 @@ mod tests {
         );
         rulebook.configure(&config);
         let mut runner = RuleRunner::new(0, "n1".into(), counters.clone(), Arc::default());
-        assert!(!runner.may_match("in/1", || false) && !runner.follow(rulebook.active()));
+        assert!(!runner.may_match("in/1", || false) && !runner.set_rules(rulebook.active()));
         assert!(runner.may_match("in/1", || false) && !runner.may_match("other", || false));
         let limits = crate::worker::settings::settings(&config, Arc::default()).decode;
         let message = Message::new("in/1", &[], b"x");

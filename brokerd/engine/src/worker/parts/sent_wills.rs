@@ -12,31 +12,31 @@ use tokio::sync::oneshot;
 #[derive(Default)]
 pub(crate) struct SentWills {
     clients: HashMap<MessageId, Arc<str>>,
-    awaited: HashMap<Arc<str>, Awaited>,
+    awaited: HashMap<Arc<str>, AwaitedWills>,
     /// Wills that another node may have sent. This node is querying its peers about them.
-    doubted: HashMap<Arc<str>, DoubtedWill>,
+    undecided: HashMap<Arc<str>, UndecidedWill>,
 }
 
 #[derive(Default)]
-struct Awaited {
+struct AwaitedWills {
     wills: usize,
     /// The epoch of its ended session. The registrar learns of the end once the wills are delivered.
     ended: Option<Epoch>,
-    done: Vec<Arc<oneshot::Sender<()>>>,
+    waiters: Vec<Arc<oneshot::Sender<()>>>,
 }
 
-type DoubtedWill = (Identity, Epoch, Message);
+type UndecidedWill = (Identity, Epoch, Message);
 
 impl SentWills {
-    pub(crate) fn doubt(&mut self, client_id: Arc<str>, will: DoubtedWill) {
-        self.doubted.insert(client_id, will);
+    pub(crate) fn add_undecided(&mut self, client_id: Arc<str>, will: UndecidedWill) {
+        self.undecided.insert(client_id, will);
     }
 
-    pub(crate) fn take_doubted(&mut self, client_id: &str) -> Option<(Arc<str>, DoubtedWill)> {
-        self.doubted.remove_entry(client_id)
+    pub(crate) fn take_undecided(&mut self, client_id: &str) -> Option<(Arc<str>, UndecidedWill)> {
+        self.undecided.remove_entry(client_id)
     }
 
-    pub(crate) fn sent(&mut self, id: MessageId, client_id: &str) {
+    pub(crate) fn record_sent(&mut self, id: MessageId, client_id: &str) {
         let client_id: Arc<str> = client_id.into();
         if self.clients.insert(id, client_id.clone()).is_none() {
             self.awaited.entry(client_id).or_default().wills += 1;
@@ -45,7 +45,7 @@ impl SentWills {
 
     /// Records that all receivers have a will. Returns the client and epoch if this was the last will of an ended
     /// session.
-    pub(crate) fn over(&mut self, id: MessageId) -> Option<(Arc<str>, Epoch)> {
+    pub(crate) fn record_delivered(&mut self, id: MessageId) -> Option<(Arc<str>, Epoch)> {
         let client_id = self.clients.remove(&id)?;
         let awaited = self.awaited.get_mut(&client_id)?;
         awaited.wills -= 1;
@@ -61,15 +61,15 @@ impl SentWills {
     }
 
     /// Keeps `done` until all wills of this client are delivered.
-    pub(crate) fn hold(&mut self, client_id: &str, done: &Arc<oneshot::Sender<()>>) {
+    pub(crate) fn add_waiter(&mut self, client_id: &str, done: &Arc<oneshot::Sender<()>>) {
         if let Some(awaited) = self.awaited.get_mut(client_id) {
-            awaited.done.push(done.clone());
+            awaited.waiters.push(done.clone());
         }
     }
 
     /// Records the end of a session. Returns true if a will is still being delivered. [`Self::record_delivered`] then
     /// reports the end.
-    pub(crate) fn ends(&mut self, client_id: &str, epoch: Epoch) -> bool {
+    pub(crate) fn record_end(&mut self, client_id: &str, epoch: Epoch) -> bool {
         let awaited = self.awaited.get_mut(client_id);
         awaited.map(|awaited| awaited.ended = awaited.ended.max(Some(epoch))).is_some()
     }
@@ -84,14 +84,17 @@ mod tests {
         let (mut wills, id) = (SentWills::default(), |sequence| MessageId { origin: 1, worker: 2, sequence });
         let (done, mut is_done) = oneshot::channel();
         let done = Arc::new(done);
-        wills.sent(id(1), "pump");
-        wills.sent(id(2), "pump");
-        wills.hold("pump", &done);
-        wills.hold("other", &done);
+        wills.record_sent(id(1), "pump");
+        wills.record_sent(id(2), "pump");
+        wills.add_waiter("pump", &done);
+        wills.add_waiter("other", &done);
         drop(done);
-        assert!(wills.ends("pump", Epoch(7)) && !wills.ends("other", Epoch(8)));
-        assert_eq!((wills.over(id(1)), is_done.try_recv()), (None, Err(oneshot::error::TryRecvError::Empty)));
-        assert_eq!(wills.over(id(2)), Some(("pump".into(), Epoch(7))));
+        assert!(wills.record_end("pump", Epoch(7)) && !wills.record_end("other", Epoch(8)));
+        assert_eq!(
+            (wills.record_delivered(id(1)), is_done.try_recv()),
+            (None, Err(oneshot::error::TryRecvError::Empty))
+        );
+        assert_eq!(wills.record_delivered(id(2)), Some(("pump".into(), Epoch(7))));
         assert_eq!(is_done.try_recv(), Err(oneshot::error::TryRecvError::Closed));
         assert!(wills.clients.is_empty() && wills.awaited.is_empty());
     }

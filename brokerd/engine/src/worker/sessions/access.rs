@@ -1,6 +1,6 @@
 //! A connection's state for re-authentication and for external sources of permissions. Most connections have none.
 
-use brokerd_access::auth::{Connection, Conversation, Decisions};
+use brokerd_access::auth::{Connection, Conversation, DecisionCache};
 use mqtt::Version;
 use mqtt::packet::SubscriptionOptions;
 use mqtt::session::Granted;
@@ -12,7 +12,7 @@ use crate::transport::Transport;
 pub(crate) struct AccessState {
     /// The mechanism's state during re-authentication, while it is the mechanism's turn.
     pub(crate) conversation: Option<Box<dyn Conversation>>,
-    pub(crate) decisions: Decisions,
+    pub(crate) decisions: DecisionCache,
     /// Distinguishes this connection from later connections of its session when answers arrive.
     pub(crate) id: Option<u64>,
     /// Whether sources are being queried about the existing subscriptions.
@@ -23,7 +23,7 @@ pub(crate) struct AccessState {
     pub(crate) postponed: Box<[(String, SubscriptionOptions)]>,
 }
 
-pub(crate) fn describe(connected: &Connected, transport: &Transport, version: Version) -> Box<Connection> {
+pub(crate) fn connection_info(connected: &Connected, transport: &Transport, version: Version) -> Box<Connection> {
     Box::new(Connection {
         listener: connected.listener(),
         port: connected.peer().port(),

@@ -8,34 +8,34 @@ pub(crate) struct Barriers {
     /// Batch numbers, and the positions of the bytes that wait for them. Both increase.
     barriers: VecDeque<(u64, usize)>,
     /// The position of this turn's first barrier. Its batch does not exist yet.
-    promised: Option<usize>,
+    unbound: Option<usize>,
 }
 
 impl Barriers {
     /// Adds a barrier after the first `at` bytes. Returns whether it is the first of this turn.
-    pub(crate) const fn promise(&mut self, at: usize) -> bool {
-        let is_first = self.promised.is_none();
+    pub(crate) const fn add(&mut self, at: usize) -> bool {
+        let is_first = self.unbound.is_none();
         if is_first {
-            self.promised = Some(at);
+            self.unbound = Some(at);
         }
         is_first
     }
 
-    pub(crate) const fn take_promised(&mut self) -> Option<usize> {
-        self.promised.take()
+    pub(crate) const fn take_unbound(&mut self) -> Option<usize> {
+        self.unbound.take()
     }
 
-    pub(crate) fn hold(&mut self, batch: u64, from: usize) {
+    pub(crate) fn bind(&mut self, batch: u64, from: usize) {
         self.barriers.push_back((batch, from));
     }
 
-    pub(crate) fn free(&self, len: usize) -> usize {
+    pub(crate) fn sendable(&self, len: usize) -> usize {
         let from = self.barriers.front().map(|(_, from)| *from);
-        [from, self.promised].into_iter().flatten().fold(len, usize::min)
+        [from, self.unbound].into_iter().flatten().fold(len, usize::min)
     }
 
-    pub(crate) fn left(&mut self, count: usize) {
-        let positions = self.barriers.iter_mut().map(|(_, from)| from).chain(&mut self.promised);
+    pub(crate) fn advance(&mut self, count: usize) {
+        let positions = self.barriers.iter_mut().map(|(_, from)| from).chain(&mut self.unbound);
         positions.for_each(|from| *from = from.saturating_sub(count));
     }
 
@@ -50,7 +50,7 @@ impl Barriers {
     }
 
     pub(crate) fn is_empty(&self) -> bool {
-        self.barriers.is_empty() && self.promised.is_none()
+        self.barriers.is_empty() && self.unbound.is_none()
     }
 }
 
@@ -59,28 +59,28 @@ mod tests {
     use super::*;
 
     #[test]
-    fn promised_output_waits_for_its_batch() {
+    fn output_waits_for_its_batch() {
         let mut held = Barriers::default();
-        assert_eq!(held.free(100), 100);
-        held.promise(10);
-        held.promise(20);
-        assert_eq!(held.free(100), 10, "not even before it has a batch");
-        assert_eq!(held.take_promised(), Some(10));
-        held.hold(7, 10);
-        held.promise(40);
-        let promised = held.take_promised().unwrap_or_default();
-        held.hold(8, promised);
-        assert_eq!(held.free(100), 10);
-        held.left(10);
-        assert_eq!(held.free(90), 0);
+        assert_eq!(held.sendable(100), 100);
+        held.add(10);
+        held.add(20);
+        assert_eq!(held.sendable(100), 10, "not even before it has a batch");
+        assert_eq!(held.take_unbound(), Some(10));
+        held.bind(7, 10);
+        held.add(40);
+        let promised = held.take_unbound().unwrap_or_default();
+        held.bind(8, promised);
+        assert_eq!(held.sendable(100), 10);
+        held.advance(10);
+        assert_eq!(held.sendable(90), 0);
         held.release(6);
         assert!(!held.is_held_by(6) && held.is_held_by(7));
-        assert_eq!(held.free(90), 0);
+        assert_eq!(held.sendable(90), 0);
         held.release(7);
-        assert_eq!(held.free(90), 30, "the next promise");
-        held.left(30);
+        assert_eq!(held.sendable(90), 30, "the next promise");
+        held.advance(30);
         held.release(8);
-        assert_eq!(held.free(60), 60);
+        assert_eq!(held.sendable(60), 60);
         assert!(held.is_empty());
     }
 }

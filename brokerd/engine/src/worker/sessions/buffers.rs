@@ -1,8 +1,8 @@
 //! A pool of unused write buffers with a limited size.
 
 /// Maximum total size of the pool in bytes.
-const LIMIT: usize = 8 << 20;
-const LARGEST: usize = 256 << 10;
+const MAX_POOL_BYTES: usize = 8 << 20;
+const MAX_BUFFER_BYTES: usize = 256 << 10;
 
 #[derive(Debug, Default)]
 pub(crate) struct BufferPool {
@@ -17,9 +17,9 @@ impl BufferPool {
         buffer
     }
 
-    pub(crate) fn keep(&mut self, mut buffer: Vec<u8>) {
+    pub(crate) fn put(&mut self, mut buffer: Vec<u8>) {
         let capacity = buffer.capacity();
-        if capacity != 0 && capacity <= LARGEST && self.bytes + capacity <= LIMIT {
+        if capacity != 0 && capacity <= MAX_BUFFER_BYTES && self.bytes + capacity <= MAX_POOL_BYTES {
             buffer.clear();
             self.bytes += capacity;
             self.buffers.push(buffer);
@@ -39,13 +39,16 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_kept_is_bounded_in_bytes_and_goes_by_halves() {
+    fn pool_is_bounded_and_shrinks_by_half() {
         let mut buffer_pool = BufferPool::default();
-        (0..2 * LIMIT / LARGEST).for_each(|_| buffer_pool.keep(vec![0; LARGEST]));
-        buffer_pool.keep(vec![0; LARGEST + 1]);
-        assert_eq!((buffer_pool.buffers.len(), buffer_pool.bytes), (LIMIT / LARGEST, LIMIT));
+        (0..2 * MAX_POOL_BYTES / MAX_BUFFER_BYTES).for_each(|_| buffer_pool.put(vec![0; MAX_BUFFER_BYTES]));
+        buffer_pool.put(vec![0; MAX_BUFFER_BYTES + 1]);
+        assert_eq!((buffer_pool.buffers.len(), buffer_pool.bytes), (MAX_POOL_BYTES / MAX_BUFFER_BYTES, MAX_POOL_BYTES));
         buffer_pool.halve();
-        assert_eq!((buffer_pool.buffers.len(), buffer_pool.bytes), (LIMIT / LARGEST / 2, LIMIT / 2));
+        assert_eq!(
+            (buffer_pool.buffers.len(), buffer_pool.bytes),
+            (MAX_POOL_BYTES / MAX_BUFFER_BYTES / 2, MAX_POOL_BYTES / 2)
+        );
         assert!(buffer_pool.take().is_empty());
     }
 }

@@ -5,21 +5,21 @@ use std::sync::atomic::Ordering::Relaxed;
 
 #[derive(Debug, Default)]
 pub(crate) struct ConnectedClients {
-    now: AtomicU64,
-    most: AtomicU64,
+    current: AtomicU64,
+    peak: AtomicU64,
 }
 
 impl ConnectedClients {
     pub(crate) fn add(&self) {
-        let now = self.now.fetch_add(1, Relaxed) + 1;
-        self.most.fetch_max(now, Relaxed);
+        let now = self.current.fetch_add(1, Relaxed) + 1;
+        self.peak.fetch_max(now, Relaxed);
     }
 
     pub(crate) fn remove(&self) {
-        self.now.fetch_sub(1, Relaxed);
+        self.current.fetch_sub(1, Relaxed);
     }
 
-    pub(crate) fn most(&self) -> u64 {
-        self.most.load(Relaxed)
+    pub(crate) fn peak(&self) -> u64 {
+        self.peak.load(Relaxed)
     }
 }

@@ -1,7 +1,7 @@
 //! The connection of a session: its transport and buffers.
 
 use mio::Registry;
-use mqtt::session::Large;
+use mqtt::session::LargePayload;
 
 use crate::listener::Connected;
 use crate::transport::Transport;
@@ -14,12 +14,12 @@ pub(crate) struct Conn {
     /// The write buffer. Has no allocation while empty.
     pub(crate) wire: Vec<u8>,
     /// A large payload that is sent without a copy, at a position within `wire`.
-    pub(crate) large: Option<Box<Large>>,
+    pub(crate) large: Option<Box<LargePayload>>,
     /// Whether the kernel was told to buffer little, so that slow progress is visible.
-    pub(crate) is_followed: bool,
+    pub(crate) has_small_sndbuf: bool,
     /// Whether any bytes were written. The first bytes are the CONNACK.
-    pub(crate) has_begun: bool,
-    pub(crate) held: Option<Box<Barriers>>,
+    pub(crate) has_written: bool,
+    pub(crate) barriers: Option<Box<Barriers>>,
     pub(crate) partial: Option<Box<Partial>>,
     pub(crate) is_dirty: bool,
     /// Whether the kernel takes no more output. Epoll reports when it does.
@@ -27,21 +27,21 @@ pub(crate) struct Conn {
     /// Not read, because the client published to a full queue.
     pub(crate) is_congested: bool,
     /// Not read, because too many acknowledgements for the client are outstanding.
-    pub(crate) is_owed: bool,
+    pub(crate) owes_acks: bool,
     /// Not read until [`Shard::resume_rate_limited`], because the client exceeded its rate.
-    pub(crate) is_paced: bool,
+    pub(crate) is_rate_limited: bool,
     pub(crate) is_greedy: bool,
     /// Maximum bytes per read, if the identity has a rate limit; otherwise 0.
-    pub(crate) at_once: u16,
+    pub(crate) max_read: u16,
     /// Whether a write has failed, so that nothing more is written. Input is still read to its end, because a
     /// DISCONNECT in it deletes the will.
     pub(crate) is_broken: bool,
     /// Whether the socket has reached its end, which epoll reports only once.
-    pub(crate) has_ended: bool,
+    pub(crate) is_eof: bool,
     /// Whether the next round reads the socket without an epoll event.
-    pub(crate) is_read_again: bool,
+    pub(crate) is_read_queued: bool,
     /// Not read, because an external source is being queried about its next packet.
-    pub(crate) is_asking: bool,
+    pub(crate) awaits_authz: bool,
     pub(crate) access: Option<Box<AccessState>>,
     /// Counts as a connection of its listener until dropped.
     pub(crate) connected: Connected,
@@ -53,21 +53,21 @@ impl Conn {
             transport,
             wire: Vec::new(),
             large: None,
-            is_followed: false,
-            has_begun: false,
-            held: None,
+            has_small_sndbuf: false,
+            has_written: false,
+            barriers: None,
             partial: None,
             is_dirty: false,
             is_blocked: false,
             is_congested: false,
-            is_owed: false,
-            is_paced: false,
+            owes_acks: false,
+            is_rate_limited: false,
             is_greedy: false,
-            at_once: 0,
+            max_read: 0,
             is_broken: false,
-            has_ended: false,
-            is_read_again: false,
-            is_asking: false,
+            is_eof: false,
+            is_read_queued: false,
+            awaits_authz: false,
             access: None,
             connected,
         }
@@ -81,46 +81,46 @@ impl Conn {
     }
 
     /// Adds a barrier after the first `at` bytes. Returns whether it is the first of this turn.
-    pub(crate) fn promise(&mut self, at: usize) -> bool {
-        self.held.get_or_insert_default().promise(at)
+    pub(crate) fn add_barrier(&mut self, at: usize) -> bool {
+        self.barriers.get_or_insert_default().add(at)
     }
 
-    pub(crate) fn take_promised(&mut self) -> Option<usize> {
-        let promised = self.held.as_mut()?.take_promised();
-        self.held.take_if(|held| held.is_empty());
+    pub(crate) fn take_new_barrier(&mut self) -> Option<usize> {
+        let promised = self.barriers.as_mut()?.take_unbound();
+        self.barriers.take_if(|held| held.is_empty());
         promised
     }
 
-    pub(crate) fn hold(&mut self, batch: u64, from: usize) {
-        self.held.get_or_insert_default().hold(batch, from);
+    pub(crate) fn bind_barrier(&mut self, batch: u64, from: usize) {
+        self.barriers.get_or_insert_default().bind(batch, from);
     }
 
     pub(crate) fn is_held_by(&self, batch: u64) -> bool {
-        self.held.as_ref().is_some_and(|held| held.is_held_by(batch))
+        self.barriers.as_ref().is_some_and(|held| held.is_held_by(batch))
     }
 
     pub(crate) fn release(&mut self, batch: u64) {
-        if let Some(held) = &mut self.held {
+        if let Some(held) = &mut self.barriers {
             held.release(batch);
-            self.held.take_if(|held| held.is_empty());
+            self.barriers.take_if(|held| held.is_empty());
         }
     }
 
     /// Drops the output that still waits for a commit, because the connection ends.
-    pub(crate) fn drop_held(&mut self) {
-        let free = self.free();
+    pub(crate) fn drop_held_output(&mut self) {
+        let free = self.sendable();
         self.wire.truncate(free);
         self.large.take_if(|large| large.at > free);
-        self.held = None;
+        self.barriers = None;
     }
 
     /// Whether no byte of the CONNACK is written or may be written. Nothing else may precede it [MQTT-3.2.0-1].
-    pub(crate) fn is_unanswered(&self) -> bool {
-        !self.has_begun && self.free() == 0
+    pub(crate) fn lacks_connack(&self) -> bool {
+        !self.has_written && self.sendable() == 0
     }
 
-    pub(crate) fn free(&self) -> usize {
-        self.held.as_ref().map_or(self.wire.len(), |held| held.free(self.wire.len()))
+    pub(crate) fn sendable(&self) -> usize {
+        self.barriers.as_ref().map_or(self.wire.len(), |held| held.sendable(self.wire.len()))
     }
 
     pub(crate) const fn is_drained(&self) -> bool {
@@ -128,8 +128,8 @@ impl Conn {
     }
 
     /// The next output after `taken` bytes of the buffer: either bytes up to the large payload, or that payload.
-    pub(crate) fn next(&self, taken: usize) -> &[u8] {
-        let free = self.free();
+    pub(crate) fn next_chunk(&self, taken: usize) -> &[u8] {
+        let free = self.sendable();
         match &self.large {
             Some(large) if large.at == taken => &large.message.payload()[large.written..],
             Some(large) => &self.wire[taken..free.min(large.at)],
@@ -138,7 +138,7 @@ impl Conn {
     }
 
     /// Records written bytes of [`Self::next_chunk`]. Returns how many of them came from the buffer.
-    pub(crate) fn sent(&mut self, taken: usize, written: usize) -> usize {
+    pub(crate) fn record_written(&mut self, taken: usize, written: usize) -> usize {
         let Some(large) = self.large.as_mut().filter(|large| large.at == taken) else { return written };
         large.written += written;
         self.large.take_if(|large| large.written == large.message.payload().len());
@@ -150,8 +150,8 @@ impl Conn {
         if let Some(large) = &mut self.large {
             large.at -= written;
         }
-        if let Some(held) = &mut self.held {
-            held.left(written);
+        if let Some(held) = &mut self.barriers {
+            held.advance(written);
         }
     }
 }

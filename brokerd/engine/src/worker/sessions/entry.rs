@@ -1,13 +1,13 @@
 //! A session with its connection and the data around it.
 
-use brokerd_access::auth::{Action, Check, Credentials, Decisions, Identity, Rules};
+use brokerd_access::auth::{Action, Check, Credentials, DecisionCache, Identity, Policy};
 use brokerd_base::registry::Epoch;
 use mqtt::packet::SubscriptionOptions;
 use mqtt::session::Session;
 use mqtt::{Qos, Time, Version};
 use store::Sid;
 
-use crate::worker::sessions::access::{AccessState, describe};
+use crate::worker::sessions::access::{AccessState, connection_info};
 use crate::worker::sessions::connection::Conn;
 use crate::worker::sessions::history::History;
 use crate::worker::sessions::replays::Replays;
@@ -16,7 +16,7 @@ use crate::worker::sessions::table::SessionHandle;
 pub(crate) struct Entry {
     pub(crate) session: Session,
     /// The session's number in the store, or 0 if it is not stored.
-    pub(crate) number: u64,
+    pub(crate) raw_sid: u64,
     /// Distinguishes this session from earlier ones in the same slot.
     pub(crate) incarnation: u32,
     pub(crate) conn: Option<Conn>,
@@ -28,10 +28,10 @@ pub(crate) struct Entry {
     pub(crate) replays: Replays,
     pub(crate) history: History,
     /// The earliest timer of the session, or [`NEVER`].
-    pub(crate) armed: Time,
+    pub(crate) timer_at: Time,
     /// Whether another node owns the session now. This node still forwards late messages to it.
     pub(crate) is_departing: bool,
-    pub(crate) stay: Stay,
+    pub(crate) move_state: MoveState,
     /// Whether the client connected with Clean Session or Clean Start.
     pub(crate) clean_start: bool,
     /// The lowest byte of the time at which the store, other workers or nodes last confirmed a packet of the client.
@@ -40,7 +40,7 @@ pub(crate) struct Entry {
 
 /// Whether a session is certain to belong to this node. Until it is, its timers wait and no other node gets it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Stay {
+pub(crate) enum MoveState {
     Settled,
     /// It is moving here and may lack messages. The store has no record of it, so a crash deletes it.
     Incomplete,
@@ -52,16 +52,16 @@ pub(crate) enum Stay {
 
 impl Entry {
     pub(crate) fn is_moving(&self) -> bool {
-        self.is_departing || self.stay != Stay::Settled
+        self.is_departing || self.move_state != MoveState::Settled
     }
 
     /// Whether the client seems to wait for each PUBACK before it publishes again. A delay would then limit its rate.
-    pub(crate) const fn has_just_got_puback(&self, now: Time) -> bool {
+    pub(crate) const fn just_got_puback(&self, now: Time) -> bool {
         (now.0 as u8).wrapping_sub(self.confirmed_at) <= 1
     }
 
     pub(crate) fn sid(&self) -> Option<Sid> {
-        Some(Sid(self.number)).filter(|sid| sid.0 != 0)
+        Some(Sid(self.raw_sid)).filter(|sid| sid.0 != 0)
     }
 
     pub(crate) const fn handle(&self, slot: u32) -> SessionHandle {
@@ -69,28 +69,28 @@ impl Entry {
     }
 
     /// The index of the session's limits in `CustomQueues`, or 0 for the default limits.
-    pub(crate) const fn own_queue(&self) -> u8 {
+    pub(crate) const fn queue_tag(&self) -> u8 {
         self.session.tag
     }
 
     pub(crate) fn is_bridge(&self) -> bool {
-        self.own_queue() != 0 && self.identity.principal.is_bridge()
+        self.queue_tag() != 0 && self.identity.principal.is_bridge()
     }
 
-    pub(crate) fn check<'a>(&'a self, action: Action<'a>, qos: Qos, retain: bool) -> Check<'a> {
+    pub(crate) fn access_check<'a>(&'a self, action: Action<'a>, qos: Qos, retain: bool) -> Check<'a> {
         Check { qos: qos as u8, retain, ..Check::new(self.session.client_id(), &self.identity, action) }
     }
 
     /// The description of the client that is sent to external sources of permissions.
-    pub(crate) fn credentials(&self, rules: &Rules) -> Credentials {
+    pub(crate) fn credentials(&self, rules: &Policy) -> Credentials {
         let mut client = rules.credentials(self.session.client_id().clone(), &self.identity, self.username());
         if let (None, Some(conn)) = (&client.connection, &self.conn) {
-            client.connection = Some(describe(&conn.connected, &conn.transport, self.session.version()));
+            client.connection = Some(connection_info(&conn.connected, &conn.transport, self.session.version()));
         }
         client
     }
 
-    pub(crate) fn decisions(&self) -> Option<&Decisions> {
+    pub(crate) fn decisions(&self) -> Option<&DecisionCache> {
         Some(&self.conn.as_ref()?.access.as_ref()?.decisions)
     }
 
@@ -104,11 +104,11 @@ impl Entry {
     }
 
     /// A reload may have added external sources after the login, and a re-authentication replaces the identity.
-    pub(crate) fn note_connection(&mut self, rules: &Rules) {
+    pub(crate) fn record_connection(&mut self, rules: &Policy) {
         if let Some(conn) = self.conn.as_ref().filter(|_| rules.has_authorizers()) {
             let (claimed, version) = (self.username().map(str::to_owned), self.session.version());
             rules.note_connection(&mut self.identity, claimed.as_deref(), || {
-                describe(&conn.connected, &conn.transport, version)
+                connection_info(&conn.connected, &conn.transport, version)
             });
         }
     }
@@ -129,7 +129,7 @@ impl Entry {
     #[inline]
     pub(crate) fn unpin_answers(&mut self) {
         if let Some(conn) = &mut self.conn
-            && let Some(access) = conn.access.as_mut().filter(|access| !conn.is_asking && !access.is_in_review)
+            && let Some(access) = conn.access.as_mut().filter(|access| !conn.awaits_authz && !access.is_in_review)
         {
             access.decisions.unpin();
         }
@@ -144,7 +144,7 @@ mod tests {
 
     /// Size classes of the allocator are 320, 384, 448 and 512 bytes.
     #[test]
-    fn a_session_with_a_connection_is_six_cache_lines() {
+    fn entry_fits_six_cache_lines() {
         let parts = (size_of::<Session>(), size_of::<Conn>(), size_of::<History>(), size_of::<Identity>());
         assert!(
             size_of::<Entry>() <= 384,

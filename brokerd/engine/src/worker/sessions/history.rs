@@ -6,14 +6,14 @@ use std::sync::Arc;
 use brokerd_access::auth::Principal;
 
 use crate::listener::{Connected, Listener};
-use crate::worker::sessions::promptness::Promptness;
+use crate::worker::sessions::ack_latency::AckLatency;
 
 /// Milliseconds since 1970, stored in six bytes to save memory. They last until the year 10889.
 #[derive(Clone, Copy, Debug, Default)]
-struct Moment([u8; 6]);
+struct Timestamp([u8; 6]);
 
-impl Moment {
-    const fn at(millis: u64) -> Self {
+impl Timestamp {
+    const fn from_millis(millis: u64) -> Self {
         let [a, b, c, d, e, f, ..] = millis.to_le_bytes();
         Self([a, b, c, d, e, f])
     }
@@ -27,12 +27,12 @@ impl Moment {
 /// Every session has this data, so it contains only what is not available elsewhere.
 #[derive(Debug, Default)]
 pub(crate) struct History {
-    created_at: Moment,
+    created_at: Timestamp,
     /// The start of the current connection, or the end of the last one.
-    since: Moment,
+    since: Timestamp,
     pub(crate) received: u64,
     pub(crate) delivered: u64,
-    pub(crate) promptness: Promptness,
+    pub(crate) ack_latency: AckLatency,
     rare: Option<Box<RareFields>>,
 }
 
@@ -40,7 +40,7 @@ pub(crate) struct History {
 struct RareFields {
     /// The user name from CONNECT, if it differs from the authenticated one.
     username: Option<Option<Box<str>>>,
-    last: Option<Last>,
+    last_connection: Option<LastConnection>,
     /// Publications that its queue has dropped.
     dropped: u64,
     /// The oldest comes first.
@@ -49,7 +49,7 @@ struct RareFields {
 
 /// How many refusals a session remembers, and how many bytes of each topic.
 const MAX_REFUSALS: usize = 5;
-const MAX_TOPIC: usize = 200;
+const MAX_TOPIC_BYTES: usize = 200;
 
 /// A recent refusal of a client, with its repetitions.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -68,7 +68,7 @@ pub struct RefusedRequest {
 }
 
 #[derive(Debug)]
-pub(crate) struct Last {
+pub(crate) struct LastConnection {
     peer: SocketAddr,
     listener: Arc<Listener>,
     /// Milliseconds since 1970.
@@ -77,7 +77,7 @@ pub(crate) struct Last {
     pub(crate) keep_alive: u16,
 }
 
-impl Last {
+impl LastConnection {
     pub(crate) fn peername(&self) -> String {
         self.listener.peername(self.peer)
     }
@@ -89,7 +89,7 @@ impl Last {
 
 impl History {
     pub(crate) fn new(created_at: u64, since: u64) -> Self {
-        Self { created_at: Moment::at(created_at), since: Moment::at(since), ..Self::default() }
+        Self { created_at: Timestamp::from_millis(created_at), since: Timestamp::from_millis(since), ..Self::default() }
     }
 
     /// Milliseconds since 1970.
@@ -106,7 +106,7 @@ impl History {
         self.rare.as_ref().map_or(0, |rare| rare.dropped)
     }
 
-    pub(crate) fn lost(&mut self, count: u64) {
+    pub(crate) fn add_dropped(&mut self, count: u64) {
         if count > 0 {
             self.rare.get_or_insert_default().dropped += count;
         }
@@ -116,8 +116,8 @@ impl History {
         self.rare.as_ref().map_or(&[], |rare| &rare.refusals)
     }
 
-    pub(crate) fn refused(&mut self, action: &'static str, topic: &str, result: &'static str, cause: &str) {
-        let (rare, topic) = (self.rare.get_or_insert_default(), &topic[..topic.floor_char_boundary(MAX_TOPIC)]);
+    pub(crate) fn record_refusal(&mut self, action: &'static str, topic: &str, result: &'static str, cause: &str) {
+        let (rare, topic) = (self.rare.get_or_insert_default(), &topic[..topic.floor_char_boundary(MAX_TOPIC_BYTES)]);
         let mut all = std::mem::take(&mut rare.refusals).into_vec();
         let same = all.iter().position(|it| (it.action, &*it.topic, it.result) == (action, topic, result));
         let count = 1 + same.map_or(0, |place| all.remove(place).count);
@@ -127,23 +127,23 @@ impl History {
         rare.refusals = all.into();
     }
 
-    pub(crate) fn connected(&mut self, now: u64, username: Option<Box<str>>, principal: &Principal) {
+    pub(crate) fn record_connect(&mut self, now: u64, username: Option<Box<str>>, principal: &Principal) {
         let known_by = match principal {
             Principal::User(name) => Some(&**name),
             Principal::Anonymous => None,
         };
         let is_another = username.as_deref() != known_by;
         let former = self.rare.take().map(|rare| *rare).unwrap_or_default();
-        let rare = RareFields { username: is_another.then_some(username), last: None, ..former };
+        let rare = RareFields { username: is_another.then_some(username), last_connection: None, ..former };
         self.rare = (is_another || rare.dropped > 0 || !rare.refusals.is_empty()).then(|| Box::new(rare));
-        self.since = Moment::at(now);
+        self.since = Timestamp::from_millis(now);
     }
 
-    pub(crate) fn disconnected(&mut self, now: u64, connected: &Connected, keep_alive: u16) {
+    pub(crate) fn record_disconnect(&mut self, now: u64, connected: &Connected, keep_alive: u16) {
         let listener = connected.through().clone();
-        let last = Last { peer: connected.peer(), listener, connected_at: self.since(), keep_alive };
-        self.rare.get_or_insert_default().last = Some(last);
-        self.since = Moment::at(now);
+        let last = LastConnection { peer: connected.peer(), listener, connected_at: self.since(), keep_alive };
+        self.rare.get_or_insert_default().last_connection = Some(last);
+        self.since = Timestamp::from_millis(now);
     }
 
     pub(crate) fn username<'a>(&'a self, principal: &'a Principal) -> Option<&'a str> {
@@ -153,7 +153,7 @@ impl History {
         }
     }
 
-    pub(crate) fn last(&self) -> Option<&Last> {
-        self.rare.as_ref()?.last.as_ref()
+    pub(crate) fn last_connection(&self) -> Option<&LastConnection> {
+        self.rare.as_ref()?.last_connection.as_ref()
     }
 }

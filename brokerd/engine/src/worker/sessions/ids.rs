@@ -5,42 +5,42 @@ use std::hash::BuildHasher;
 use hashbrown::HashTable;
 
 #[derive(Default)]
-pub(crate) struct Ids {
-    places: HashTable<Place>,
+pub(crate) struct IdIndex {
+    table: HashTable<IndexEntry>,
     hasher: platform::hash::RandomState,
 }
 
 /// Contains the hash, so that the table can grow without access to the sessions.
-struct Place {
+struct IndexEntry {
     hash: u32,
     slot: u32,
 }
 
-impl Ids {
+impl IdIndex {
     /// Finds the slot of a client id. `is_its` checks whether the session in a slot has this id.
     pub(crate) fn find(&self, client_id: &str, is_its: impl Fn(u32) -> bool) -> Option<u32> {
         let hash = self.hash(client_id);
-        let place = self.places.find(spread(hash), |place| place.hash == hash && is_its(place.slot))?;
+        let place = self.table.find(spread(hash), |place| place.hash == hash && is_its(place.slot))?;
         Some(place.slot)
     }
 
     pub(crate) fn insert(&mut self, client_id: &str, slot: u32) {
         let hash = self.hash(client_id);
-        self.places.insert_unique(spread(hash), Place { hash, slot }, |place| spread(place.hash));
+        self.table.insert_unique(spread(hash), IndexEntry { hash, slot }, |place| spread(place.hash));
     }
 
     pub(crate) fn remove(&mut self, client_id: &str, slot: u32) {
-        if let Ok(place) = self.places.find_entry(spread(self.hash(client_id)), |place| place.slot == slot) {
+        if let Ok(place) = self.table.find_entry(spread(self.hash(client_id)), |place| place.slot == slot) {
             place.remove();
         }
     }
 
     pub(crate) fn slots(&self) -> impl Iterator<Item = u32> {
-        self.places.iter().map(|place| place.slot)
+        self.table.iter().map(|place| place.slot)
     }
 
     pub(crate) fn shrink_to_fit(&mut self) {
-        self.places.shrink_to_fit(|place| spread(place.hash));
+        self.table.shrink_to_fit(|place| spread(place.hash));
     }
 
     fn hash(&self, client_id: &str) -> u32 {
@@ -61,10 +61,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_id_is_found_in_its_place_while_others_come_and_go() {
-        assert_eq!(size_of::<Place>(), 8);
-        let (mut ids, names) = (Ids::default(), (0..5_000).map(|n| format!("device-{n}")).collect::<Vec<_>>());
-        let find = |ids: &Ids, at: usize| ids.find(&names[at], |slot| slot as usize == at);
+    fn ids_are_found_after_removals() {
+        assert_eq!(size_of::<IndexEntry>(), 8);
+        let (mut ids, names) = (IdIndex::default(), (0..5_000).map(|n| format!("device-{n}")).collect::<Vec<_>>());
+        let find = |ids: &IdIndex, at: usize| ids.find(&names[at], |slot| slot as usize == at);
         (0..5_000).for_each(|at| ids.insert(&names[at], u32::try_from(at).unwrap()));
         (0..5_000).step_by(3).for_each(|at| ids.remove(&names[at], u32::try_from(at).unwrap()));
         ids.remove("device-1", 2);

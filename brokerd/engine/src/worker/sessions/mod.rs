@@ -1,6 +1,7 @@
 //! The sessions of a worker and tables beside them. Independent of the store, peers and rules.
 
 pub(crate) mod access;
+pub(crate) mod ack_latency;
 pub(crate) mod barriers;
 pub(crate) mod buffers;
 pub(crate) mod connected;
@@ -11,7 +12,6 @@ pub(crate) mod ids;
 pub(crate) mod offline;
 pub(crate) mod partials;
 pub(crate) mod paused;
-pub(crate) mod promptness;
 pub(crate) mod replays;
 pub(crate) mod table;
 pub(crate) mod timers;

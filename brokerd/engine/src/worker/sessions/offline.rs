@@ -5,30 +5,30 @@ use std::sync::atomic::AtomicUsize;
 use std::sync::atomic::Ordering::Relaxed;
 
 #[derive(Debug)]
-pub(crate) struct Offline {
-    here: usize,
-    of_node: Arc<AtomicUsize>,
+pub(crate) struct OfflineCount {
+    local: usize,
+    node_total: Arc<AtomicUsize>,
 }
 
-impl Offline {
+impl OfflineCount {
     pub(crate) const fn new(of_node: Arc<AtomicUsize>) -> Self {
-        Self { here: 0, of_node }
+        Self { local: 0, node_total: of_node }
     }
 
-    pub(crate) const fn here(&self) -> usize {
-        self.here
+    pub(crate) const fn local(&self) -> usize {
+        self.local
     }
 
     /// Adds a session. Returns the node's new total, which differs for simultaneous calls.
     pub(crate) fn add(&mut self) -> usize {
-        self.here += 1;
-        self.of_node.fetch_add(1, Relaxed) + 1
+        self.local += 1;
+        self.node_total.fetch_add(1, Relaxed) + 1
     }
 
     pub(crate) fn remove(&mut self) {
-        if let Some(left) = self.here.checked_sub(1) {
-            self.here = left;
-            self.of_node.fetch_sub(1, Relaxed);
+        if let Some(left) = self.local.checked_sub(1) {
+            self.local = left;
+            self.node_total.fetch_sub(1, Relaxed);
         }
     }
 }

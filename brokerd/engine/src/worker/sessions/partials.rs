@@ -10,7 +10,7 @@ use tokio::sync::Notify;
 use crate::worker::sessions::table::SessionHandle;
 
 #[derive(Clone)]
-pub(crate) enum Holder {
+pub(crate) enum PartialOwner {
     Session(SessionHandle),
     /// A connection before CONNECT, which closes when notified.
     PreConnect(Arc<Notify>),
@@ -18,62 +18,62 @@ pub(crate) enum Holder {
 
 /// Identifies an incomplete packet. Older packets have lower numbers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) struct Ticket(NonZeroU64);
+pub(crate) struct PartialId(NonZeroU64);
 
 #[derive(Default)]
 pub(crate) struct Partial {
     pub(crate) bytes: Vec<u8>,
-    pub(crate) ticket: Option<Ticket>,
+    pub(crate) id: Option<PartialId>,
     /// The packet's size when the keep alive last expired.
-    pub(crate) seen: usize,
+    pub(crate) last_len: usize,
 }
 
 impl Partial {
     /// Bytes that have arrived since the last call.
-    pub(crate) fn news(&mut self) -> usize {
-        self.bytes.len().saturating_sub(std::mem::replace(&mut self.seen, self.bytes.len()))
+    pub(crate) fn take_progress(&mut self) -> usize {
+        self.bytes.len().saturating_sub(std::mem::replace(&mut self.last_len, self.bytes.len()))
     }
 }
 
 pub(crate) struct Partials {
-    pub(crate) most: usize,
-    pub(crate) held: usize,
-    pub(crate) by_begin: BTreeMap<Ticket, (Holder, usize)>,
-    pub(crate) last: NonZeroU64,
+    pub(crate) max_bytes: usize,
+    pub(crate) bytes: usize,
+    pub(crate) by_age: BTreeMap<PartialId, (PartialOwner, usize)>,
+    pub(crate) last_id: NonZeroU64,
 }
 
 impl Partials {
     /// `most` limits the total size. A single packet may exceed it.
     pub(crate) const fn new(most: usize) -> Self {
-        Self { most, held: 0, by_begin: BTreeMap::new(), last: NonZeroU64::MIN }
+        Self { max_bytes: most, bytes: 0, by_age: BTreeMap::new(), last_id: NonZeroU64::MIN }
     }
 
     /// Updates the memory of a packet. Without an id, the packet is new.
-    pub(crate) fn hold(&mut self, ticket: Option<Ticket>, holder: &Holder, bytes: usize) -> Ticket {
+    pub(crate) fn set_size(&mut self, ticket: Option<PartialId>, holder: &PartialOwner, bytes: usize) -> PartialId {
         let ticket = ticket.unwrap_or_else(|| {
-            self.last = self.last.saturating_add(1);
-            Ticket(self.last)
+            self.last_id = self.last_id.saturating_add(1);
+            PartialId(self.last_id)
         });
-        let (_, held) = self.by_begin.entry(ticket).or_insert_with(|| (holder.clone(), 0));
-        self.held = self.held - *held + bytes;
+        let (_, held) = self.by_age.entry(ticket).or_insert_with(|| (holder.clone(), 0));
+        self.bytes = self.bytes - *held + bytes;
         *held = bytes;
         ticket
     }
 
-    pub(crate) fn release(&mut self, ticket: Ticket) {
-        if let Some((_, bytes)) = self.by_begin.remove(&ticket) {
-            self.held -= bytes;
+    pub(crate) fn release(&mut self, ticket: PartialId) {
+        if let Some((_, bytes)) = self.by_age.remove(&ticket) {
+            self.bytes -= bytes;
         }
     }
 
     /// Removes and returns the oldest packet if the total exceeds the limit. A single packet may exceed it, because
     /// packets have their own limit.
-    pub(crate) fn excess(&mut self) -> Option<Holder> {
-        if self.held <= self.most || self.by_begin.len() < 2 {
+    pub(crate) fn pop_excess(&mut self) -> Option<PartialOwner> {
+        if self.bytes <= self.max_bytes || self.by_age.len() < 2 {
             return None;
         }
-        let (_, (holder, bytes)) = self.by_begin.pop_first()?;
-        self.held -= bytes;
+        let (_, (holder, bytes)) = self.by_age.pop_first()?;
+        self.bytes -= bytes;
         Some(holder)
     }
 }
@@ -82,39 +82,39 @@ impl Partials {
 mod tests {
     use super::*;
 
-    fn session(slot: u32) -> Holder {
-        Holder::Session(SessionHandle { slot, incarnation: 1 })
+    fn session(slot: u32) -> PartialOwner {
+        PartialOwner::Session(SessionHandle { slot, incarnation: 1 })
     }
 
-    fn slot_of(holder: Option<Holder>) -> Option<u32> {
+    fn slot_of(holder: Option<PartialOwner>) -> Option<u32> {
         match holder {
-            Some(Holder::Session(session)) => Some(session.slot),
+            Some(PartialOwner::Session(session)) => Some(session.slot),
             _ => None,
         }
     }
 
     #[test]
-    fn over_the_bound_whoever_began_first_goes_until_the_rest_fits() {
+    fn oldest_packet_is_evicted_over_limit() {
         let mut partials = Partials::new(100);
-        let first = partials.hold(None, &session(1), 30);
-        partials.hold(None, &session(2), 30);
-        partials.hold(None, &session(3), 40);
-        assert!(partials.excess().is_none(), "100 of 100");
-        assert_eq!(partials.hold(Some(first), &session(1), 65), first, "more of the same packet");
-        assert_eq!(slot_of(partials.excess()), Some(1));
-        assert!(partials.excess().is_none());
-        assert_eq!(partials.held, 70);
+        let first = partials.set_size(None, &session(1), 30);
+        partials.set_size(None, &session(2), 30);
+        partials.set_size(None, &session(3), 40);
+        assert!(partials.pop_excess().is_none(), "100 of 100");
+        assert_eq!(partials.set_size(Some(first), &session(1), 65), first, "more of the same packet");
+        assert_eq!(slot_of(partials.pop_excess()), Some(1));
+        assert!(partials.pop_excess().is_none());
+        assert_eq!(partials.bytes, 70);
         partials.release(first); // has no effect, because it was removed before
-        assert_eq!(partials.held, 70);
+        assert_eq!(partials.bytes, 70);
     }
 
     #[test]
-    fn a_packet_that_is_alone_may_be_larger_than_the_bound() {
+    fn single_packet_may_exceed_limit() {
         let mut partials = Partials::new(100);
-        let large = partials.hold(None, &session(1), 500);
-        assert!(partials.excess().is_none());
-        partials.hold(None, &session(2), 1);
-        assert_eq!(slot_of(partials.excess()), Some(1), "{large:?}");
-        assert_eq!((partials.held, partials.by_begin.len()), (1, 1));
+        let large = partials.set_size(None, &session(1), 500);
+        assert!(partials.pop_excess().is_none());
+        partials.set_size(None, &session(2), 1);
+        assert_eq!(slot_of(partials.pop_excess()), Some(1), "{large:?}");
+        assert_eq!((partials.bytes, partials.by_age.len()), (1, 1));
     }
 }

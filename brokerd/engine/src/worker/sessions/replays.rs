@@ -7,7 +7,7 @@ pub(crate) struct Replay {
     /// The next page starts after this topic.
     pub(crate) after: Option<String>,
     /// How many messages to read next: as many as fitted last time.
-    pub(crate) page: usize,
+    pub(crate) page_size: usize,
 }
 
 /// At most one replay per subscription, by serial. They belong to the session, so a client that reconnects gets the
@@ -26,7 +26,7 @@ impl Replays {
         self.0.as_ref().map_or(0, |replays| replays.len())
     }
 
-    pub(crate) fn made(&mut self) -> &mut BTreeMap<u32, Replay> {
+    pub(crate) fn get_or_init(&mut self) -> &mut BTreeMap<u32, Replay> {
         self.0.get_or_insert_default()
     }
 

@@ -10,9 +10,9 @@ use slab::Slab;
 use store::Sid;
 
 use crate::worker::sessions::connection::Conn;
-use crate::worker::sessions::entry::{Entry, NEVER, Stay};
+use crate::worker::sessions::entry::{Entry, MoveState, NEVER};
 use crate::worker::sessions::history::History;
-use crate::worker::sessions::ids::Ids;
+use crate::worker::sessions::ids::IdIndex;
 use crate::worker::sessions::replays::Replays;
 
 /// Identifies a session beyond the current step, when another session may have its slot. Within a step, `slot` is
@@ -26,8 +26,8 @@ pub(crate) struct SessionHandle {
 #[derive(Default)]
 pub(crate) struct Sessions {
     /// Boxed, so that free slots are small and ended sessions return their memory.
-    places: Slab<Box<Entry>>,
-    by_id: Ids,
+    entries: Slab<Box<Entry>>,
+    by_id: IdIndex,
     by_sid: HashMap<Sid, u32>,
     last_incarnation: u32,
     /// The slots of this broker's bridges, which operators do not see as clients.
@@ -37,12 +37,12 @@ pub(crate) struct Sessions {
 impl Sessions {
     #[inline]
     pub(crate) fn at(&self, slot: u32) -> Option<&Entry> {
-        self.places.get(slot as usize).map(|entry| &**entry)
+        self.entries.get(slot as usize).map(|entry| &**entry)
     }
 
     #[inline]
     pub(crate) fn at_mut(&mut self, slot: u32) -> Option<&mut Entry> {
-        self.places.get_mut(slot as usize).map(|entry| &mut **entry)
+        self.entries.get_mut(slot as usize).map(|entry| &mut **entry)
     }
 
     #[inline]
@@ -64,7 +64,7 @@ impl Sessions {
         self.by_id.find(client_id, is_its)
     }
 
-    pub(crate) fn find_kept(&self, sid: Sid) -> Option<u32> {
+    pub(crate) fn find_by_sid(&self, sid: Sid) -> Option<u32> {
         self.by_sid.get(&sid).copied()
     }
 
@@ -81,9 +81,9 @@ impl Sessions {
     pub(crate) fn insert(&mut self, session: Session, identity: Identity, history: History) -> u32 {
         self.last_incarnation = self.next_incarnation();
         let (client_id, is_bridge) = (session.client_id().clone(), identity.principal.is_bridge());
-        let slot = self.places.insert(Box::new(Entry {
+        let slot = self.entries.insert(Box::new(Entry {
             session,
-            number: 0,
+            raw_sid: 0,
             incarnation: self.last_incarnation,
             conn: None,
             epoch: Epoch::default(),
@@ -91,9 +91,9 @@ impl Sessions {
             identity,
             replays: Replays::default(),
             history,
-            armed: NEVER,
+            timer_at: NEVER,
             is_departing: false,
-            stay: Stay::Settled,
+            move_state: MoveState::Settled,
             clean_start: false,
             confirmed_at: 0,
         }));
@@ -104,17 +104,17 @@ impl Sessions {
     }
 
     pub(crate) fn set_sid(&mut self, slot: u32, sid: Option<Sid>) {
-        let Some(entry) = self.places.get_mut(slot as usize) else { return };
+        let Some(entry) = self.entries.get_mut(slot as usize) else { return };
         if let Some(former) = entry.sid() {
             self.by_sid.remove(&former);
         }
-        entry.number = sid.map_or(0, |sid| sid.0);
+        entry.raw_sid = sid.map_or(0, |sid| sid.0);
         self.by_sid.extend(sid.map(|sid| (sid, slot)));
     }
 
     pub(crate) fn remove(&mut self, slot: u32) {
         self.set_sid(slot, None);
-        if let Some(entry) = self.places.try_remove(slot as usize) {
+        if let Some(entry) = self.entries.try_remove(slot as usize) {
             self.by_id.remove(entry.session.client_id(), slot);
             if entry.is_bridge() {
                 self.bridges.retain(|bridge| *bridge != slot);
@@ -127,12 +127,12 @@ impl Sessions {
     }
 
     pub(crate) fn len(&self) -> usize {
-        self.places.len()
+        self.entries.len()
     }
 
     /// The number of slots, including free ones. All sessions are in slots below it.
-    pub(crate) fn places(&self) -> u32 {
-        u32::try_from(self.places.capacity()).unwrap_or(u32::MAX)
+    pub(crate) fn slot_count(&self) -> u32 {
+        u32::try_from(self.entries.capacity()).unwrap_or(u32::MAX)
     }
 
     pub(crate) fn slots(&self) -> impl Iterator<Item = u32> {
@@ -142,7 +142,7 @@ impl Sessions {
     /// Visits up to `limit` sessions from a slot on. Returns the slot to continue from, if there are more.
     pub(crate) fn walk(&self, place: u32, limit: usize, mut look: impl FnMut(u32, &Entry)) -> Option<u32> {
         let mut seen = 0;
-        for at in place..self.places() {
+        for at in place..self.slot_count() {
             if seen == limit.max(1) {
                 return Some(at);
             }
@@ -155,7 +155,7 @@ impl Sessions {
     }
 
     pub(crate) fn shrink_to_fit(&mut self) {
-        self.places.shrink_to_fit();
+        self.entries.shrink_to_fit();
         self.by_id.shrink_to_fit();
     }
 

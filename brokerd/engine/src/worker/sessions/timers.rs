@@ -18,7 +18,7 @@ impl Timers {
         self.heap.push(Reverse((at, session)));
     }
 
-    pub(crate) fn first(&self) -> Option<Time> {
+    pub(crate) fn next_due(&self) -> Option<Time> {
         self.heap.peek().map(|Reverse((at, ..))| *at)
     }
 

@@ -1,6 +1,6 @@
 //! Converts the validated configuration for the workers.
 
-pub(crate) mod own_queues;
+pub(crate) mod custom_queues;
 pub(crate) mod rewrite;
 
 use std::sync::Arc;
@@ -11,12 +11,12 @@ use brokerd_config::Config;
 use mqtt::codec::Limits;
 use mqtt::session::{Capabilities, Priorities, QueueLimits, ServerLimits, SessionLimits, WhenFull};
 
-use crate::worker::settings::own_queues::{OwnQueues, QueueTroubles};
+use crate::worker::settings::custom_queues::{CustomQueues, QueueProblems};
 
 /// How long duplicates are filtered after a session has arrived.
-const ARRIVAL: Duration = Duration::from_secs(30);
+const DEDUP_WINDOW: Duration = Duration::from_secs(30);
 
-pub(crate) fn settings(config: &Config, queue_troubles: Arc<QueueTroubles>) -> Settings {
+pub(crate) fn settings(config: &Config, queue_troubles: Arc<QueueProblems>) -> Settings {
     let (mqtt, persistence) = (&config.mqtt, &config.persistence);
     let capabilities = Capabilities {
         max_qos: mqtt::Qos::from_bits(mqtt.max_qos).unwrap_or_default(),
@@ -51,7 +51,7 @@ pub(crate) fn settings(config: &Config, queue_troubles: Arc<QueueTroubles>) -> S
         gets_publishers: false,
         auth_timeout: u64::try_from(mqtt.connect_timeout.as_millis()).unwrap_or(u64::MAX),
     };
-    let own_queues = OwnQueues::new(config, &session, queue_troubles);
+    let own_queues = CustomQueues::new(config, &session, queue_troubles);
     Settings {
         decode: Limits {
             max_packet_size: mqtt.max_packet_size,
@@ -80,7 +80,7 @@ pub(crate) fn settings(config: &Config, queue_troubles: Arc<QueueTroubles>) -> S
         max_connect_size: mqtt.max_connect_size,
         max_partial_bytes: mqtt.max_partial_bytes,
         connect_timeout: mqtt.connect_timeout,
-        arrival: ARRIVAL,
+        dedup_window: DEDUP_WINDOW,
         offline_time: config.cluster.away_time,
         has_replicas: persistence.copies > 0 && config.cluster.secret.is_some(),
         max_offline_sessions: persistence.max_offline_sessions,
@@ -92,8 +92,8 @@ pub(crate) fn settings(config: &Config, queue_troubles: Arc<QueueTroubles>) -> S
         },
         presence: mqtt.presence,
         deny_disconnects: mqtt.deny_action == config::DenyAction::Disconnect,
-        own_queues,
-        publishers_wanted: (config.bridges.iter().filter(|bridge| bridge.target != config::Target::Mqtt))
+        custom_queues: own_queues,
+        publisher_filters: (config.bridges.iter().filter(|bridge| bridge.target != config::Target::Mqtt))
             .flat_map(|bridge| bridge.topics.iter().map(|line| line.here.filter.clone()))
             .collect(),
     }
@@ -115,7 +115,7 @@ pub(crate) struct Settings {
     pub(crate) max_partial_bytes: usize,
     pub(crate) connect_timeout: Duration,
     /// How long duplicates are filtered after a session has arrived.
-    pub(crate) arrival: Duration,
+    pub(crate) dedup_window: Duration,
     /// How long a moved session waits for the messages of an unreachable node.
     pub(crate) offline_time: Duration,
     /// Whether other nodes can serve this node's sessions from a replica.
@@ -130,9 +130,9 @@ pub(crate) struct Settings {
     pub(crate) presence: bool,
     /// Whether an unauthorized publication disconnects MQTT 3 clients.
     pub(crate) deny_disconnects: bool,
-    pub(crate) own_queues: OwnQueues,
+    pub(crate) custom_queues: CustomQueues,
     /// The filters of bridges that write the publisher of a message into its JSON.
-    pub(crate) publishers_wanted: Vec<String>,
+    pub(crate) publisher_filters: Vec<String>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -35,7 +35,7 @@ pub(crate) struct Rewrite {
 }
 
 #[derive(Clone, Copy)]
-pub(crate) struct Who<'a> {
+pub(crate) struct ClientNames<'a> {
     pub(crate) client_id: &'a str,
     /// As sent by the client.
     pub(crate) username: Option<&'a str>,
@@ -55,7 +55,7 @@ impl Rewrite {
     }
 
     /// The new topic name, or `None` if it does not change.
-    pub(crate) fn name(&self, name: &str, who: Who<'_>) -> Option<String> {
+    pub(crate) fn topic(&self, name: &str, who: ClientNames<'_>) -> Option<String> {
         if name.is_empty() {
             return None; // a topic alias refers to a name that was already rewritten
         }
@@ -67,7 +67,7 @@ impl Rewrite {
     }
 
     /// The new filter, or `None` if it does not change. Prefixes for shared and exclusive subscriptions stay.
-    pub(crate) fn filter(&self, filter: &str, who: Who<'_>) -> Option<String> {
+    pub(crate) fn filter(&self, filter: &str, who: ClientNames<'_>) -> Option<String> {
         let new = match (topic::parse_share_or_queue(filter), topic::parse_exclusive(filter)) {
             (Some((_, inner)), _) => [filter.strip_suffix(inner)?, &apply(&self.subscribe, inner, who)?].concat(),
             (None, Some(inner)) => topic::exclusive(&apply(&self.subscribe, inner, who)?),
@@ -81,10 +81,10 @@ impl Rewrite {
 }
 
 /// Applies the first rule whose source and pattern both match.
-fn apply(rules: &[Rule], text: &str, who: Who<'_>) -> Option<String> {
+fn apply(rules: &[Rule], text: &str, who: ClientNames<'_>) -> Option<String> {
     let mut matching = rules.iter().filter(|rule| topic::matches(&rule.source, text));
     matching.find_map(|rule| {
-        let destination = fill(&rule.destination, who)?;
+        let destination = fill_placeholders(&rule.destination, who)?;
         let found = rule.regex.captures(text)?;
         let mut new = String::new();
         found.expand(&destination, &mut new);
@@ -93,7 +93,7 @@ fn apply(rules: &[Rule], text: &str, who: Who<'_>) -> Option<String> {
 }
 
 /// Replaces `%c` and `%u`. Returns `None` if a value is missing, or contains characters that are special in topics.
-pub(crate) fn fill<'t>(text: &'t str, who: Who<'_>) -> Option<Cow<'t, str>> {
+pub(crate) fn fill_placeholders<'t>(text: &'t str, who: ClientNames<'_>) -> Option<Cow<'t, str>> {
     let mut filled = Cow::Borrowed(text);
     for (placeholder, value) in [("%c", Some(who.client_id)), ("%u", who.username)] {
         if text.contains(placeholder) {
@@ -105,12 +105,12 @@ pub(crate) fn fill<'t>(text: &'t str, who: Who<'_>) -> Option<Cow<'t, str>> {
 }
 
 #[derive(Clone)]
-pub(crate) struct Automatic {
+pub(crate) struct AutoSubscription {
     pub(crate) filter: String,
     pub(crate) options: SubscriptionOptions,
 }
 
-impl Automatic {
+impl AutoSubscription {
     pub(crate) fn new(one: &config::AutoSubscribe) -> Self {
         let options = SubscriptionOptions {
             qos: Qos::from_bits(one.qos).unwrap_or_default(),
@@ -134,7 +134,7 @@ mod tests {
         max_topic_levels: 5,
         max_user_properties: 20,
     };
-    const ANN: Who<'static> = Who { client_id: "c1", username: Some("ann") };
+    const ANN: ClientNames<'static> = ClientNames { client_id: "c1", username: Some("ann") };
 
     fn rules(rules: &[(RewriteAction, &str, &str, &str)]) -> Rewrite {
         let rule = |(action, source, regex, destination): &(RewriteAction, &str, &str, &str)| config::Rewrite {
@@ -147,7 +147,7 @@ mod tests {
     }
 
     #[test]
-    fn the_first_rule_whose_source_and_pattern_match_decides() {
+    fn first_matching_rule_wins() {
         let rewrite = rules(&[
             (RewriteAction::All, "y/+/z/#", "^y/(.+)/z/(.+)$", "y/z/$2"),
             (RewriteAction::All, "x/#", "^x/y/(.+)$", "z/y/$1"),
@@ -155,38 +155,38 @@ mod tests {
         ]);
         for (name, new) in [("y/a/z/b", Some("y/z/b")), ("x/y/2", Some("z/y/2")), ("x/1", Some("w/1s")), ("v/1", None)]
         {
-            assert_eq!(rewrite.name(name, ANN).as_deref(), new, "{name}");
+            assert_eq!(rewrite.topic(name, ANN).as_deref(), new, "{name}");
         }
         assert_eq!(rewrite.filter("x/y/+", ANN).as_deref(), Some("z/y/+"));
         assert_eq!(rewrite.filter("$share/g/x/y/#", ANN).as_deref(), Some("$share/g/z/y/#"));
         assert_eq!(rewrite.filter("$queue/x/y/#", ANN).as_deref(), Some("$queue/z/y/#"));
         assert_eq!(rewrite.filter("$exclusive/x/y/1", ANN).as_deref(), Some("$exclusive/z/y/1"));
         assert_eq!(rewrite.filter("x/+", ANN), None, "w/+s is no filter");
-        assert_eq!(rewrite.name("", ANN), None, "an alias alone");
+        assert_eq!(rewrite.topic("", ANN), None, "an alias alone");
     }
 
     #[test]
-    fn a_rule_for_one_action_leaves_the_other_alone() {
+    fn rule_applies_only_to_its_action() {
         let rewrite = rules(&[(RewriteAction::Publish, "a", "^a$", "b"), (RewriteAction::Subscribe, "c", "^c$", "d")]);
-        assert_eq!((rewrite.name("a", ANN).as_deref(), rewrite.filter("a", ANN)), (Some("b"), None));
-        assert_eq!((rewrite.name("c", ANN), rewrite.filter("c", ANN).as_deref()), (None, Some("d")));
+        assert_eq!((rewrite.topic("a", ANN).as_deref(), rewrite.filter("a", ANN)), (Some("b"), None));
+        assert_eq!((rewrite.topic("c", ANN), rewrite.filter("c", ANN).as_deref()), (None, Some("d")));
     }
 
     #[test]
-    fn what_would_not_be_a_topic_or_over_a_limit_is_left_as_it_is() {
+    fn invalid_result_leaves_topic_unchanged() {
         for destination in ["a/+", "0123456789/0123456789", "1/2/3/4/5/6", ""] {
             let rewrite = rules(&[(RewriteAction::Publish, "a", "^a$", destination)]);
-            assert_eq!(rewrite.name("a", ANN), None, "{destination}");
+            assert_eq!(rewrite.topic("a", ANN), None, "{destination}");
         }
     }
 
     #[test]
-    fn placeholders_are_parts_of_a_level_and_never_more() {
+    fn placeholders_cannot_add_levels_or_wildcards() {
         let rewrite = rules(&[(RewriteAction::All, "a", "^a$", "%u/%c")]);
-        assert_eq!(rewrite.name("a", ANN).as_deref(), Some("ann/c1"));
+        assert_eq!(rewrite.topic("a", ANN).as_deref(), Some("ann/c1"));
         for client_id in ["a/b", "+", "#", "$1", "%u"] {
-            assert_eq!(rewrite.name("a", Who { client_id, ..ANN }), None, "{client_id}");
+            assert_eq!(rewrite.topic("a", ClientNames { client_id, ..ANN }), None, "{client_id}");
         }
-        assert_eq!(rewrite.name("a", Who { username: None, ..ANN }), None);
+        assert_eq!(rewrite.topic("a", ClientNames { username: None, ..ANN }), None);
     }
 }

@@ -10,59 +10,59 @@ use mqtt::packet::AckKind;
 use mqtt::session::Closing;
 use mqtt::{ReasonCode, Version};
 
-use crate::worker::journal::moves::Answer;
+use crate::worker::journal::moves::PendingResult;
 use crate::worker::sessions::table::SessionHandle;
 use crate::worker::shard::Shard;
 use crate::worker::turn::Waiting;
 
 impl Shard {
     /// Releases the output that waited for answered batches, or closes its connections after a failure.
-    pub(super) fn finish_answers(&mut self) {
-        let unreceived = self.journal.moves.unreceived(self.journal.last() + 1);
+    pub(super) fn finish_commits(&mut self) {
+        let unreceived = self.journal.moves.take_deferred_ops(self.journal.last() + 1);
         if !unreceived.is_empty() {
             self.journal.ops.extend(unreceived);
             self.submit();
         }
         self.journal.moves.release_receipts();
-        while let Some(Answer { number, failure, .. }) = self.journal.moves.next_answer() {
+        while let Some(PendingResult { number, failure, .. }) = self.journal.moves.pop_result() {
             self.journal.has_failed = failure.is_some();
             self.journal.delay.write_ends(number, self.turn.now);
-            self.finish(number, failure);
+            self.finish_batch(number, failure);
             self.finish_unwritten();
         }
     }
 
     /// Ends the write delay of the batches that are due. A batch whose messages are all acknowledged is confirmed
     /// without a write.
-    pub(super) fn release_batches(&mut self) {
+    pub(super) fn release_due_batches(&mut self) {
         while let Some(changes) = self.journal.delay.pop(self.turn.now) {
             if !changes.is_empty() || !self.journal.ready.is_empty() {
                 self.hand_to_store(changes);
                 continue;
             }
-            self.journal.submitted(changes.number);
+            self.journal.notify_submitted(changes.number);
             self.journal.unwritten.push_back(changes.number);
             self.finish_unwritten();
-            self.settled(changes.tickets.into_iter().map(|ticket| (ticket.token, Outcome::Done)));
+            self.settle_tickets(changes.tickets.into_iter().map(|ticket| (ticket.token, Outcome::Done)));
         }
     }
 
     fn finish_unwritten(&mut self) {
         while let Some(number) = self.journal.unwritten.pop_front_if(|number| *number == self.journal.answered + 1) {
-            self.journal.moves.copies_of(number);
-            self.finish(number, None);
+            self.journal.moves.take_copies(number);
+            self.finish_batch(number, None);
         }
     }
 
-    pub(super) fn finish(&mut self, number: u64, failure: Option<ReasonCode>) {
+    pub(super) fn finish_batch(&mut self, number: u64, failure: Option<ReasonCode>) {
         self.journal.answered = number;
-        self.journal.moves.tell_flushed(number);
-        while let Some((_, tell)) = self.journal.awaited.pop_front_if(|(batch, _)| *batch <= number) {
+        self.journal.moves.notify_flushed(number);
+        while let Some((_, tell)) = self.journal.commit_waiters.pop_front_if(|(batch, _)| *batch <= number) {
             let _ = tell.send(failure.is_none()); // the caller may have given up
         }
-        while self.journal.outside.pop_front_if(|(batch, _)| *batch <= number).is_some() {}
-        while self.journal.held.front().is_some_and(|(batch, _)| *batch <= number) {
-            let held = self.journal.held.pop_front().map(|(_, held)| held).unwrap_or_default();
+        while self.journal.open_receipts.pop_front_if(|(batch, _)| *batch <= number).is_some() {}
+        while self.journal.held_conns.front().is_some_and(|(batch, _)| *batch <= number) {
+            let held = self.journal.held_conns.pop_front().map(|(_, held)| held).unwrap_or_default();
             for session in held {
                 self.release_or_close(session, number, failure);
             }
@@ -80,13 +80,13 @@ impl Shard {
             None => {
                 conn.release(number);
                 entry.confirmed_at = self.turn.now.0 as u8;
-                self.note_dirty(session.slot);
+                self.mark_dirty(session.slot);
             }
         }
     }
 
     /// Sends the acknowledgement of a publication, and those waiting behind it.
-    pub(super) fn settle(&mut self, session: SessionHandle, token: Option<u64>, reason: ReasonCode) {
+    pub(super) fn ack_publish(&mut self, session: SessionHandle, token: Option<u64>, reason: ReasonCode) {
         let Some(token) = token else { return };
         if self.sessions.get_mut(session).is_some() {
             self.step(session.slot, |session, _, _, out| session.routed(token, reason, out));
@@ -96,7 +96,7 @@ impl Shard {
 
     /// Like [`Self::ack_publish`], once the store and all other receivers have confirmed the publication. A PUBACK then
     /// waits for no later batch. A PUBREC does wait, because that batch may store its packet identifier.
-    fn confirm(&mut self, session: SessionHandle, token: u64) {
+    fn confirm_publish(&mut self, session: SessionHandle, token: u64) {
         if let Some(entry) = self.sessions.get_mut(session) {
             entry.confirmed_at = self.turn.now.0 as u8;
             self.step(session.slot, |session, _, _, out| {
@@ -110,29 +110,29 @@ impl Shard {
 
     /// Refuses a publication that was not stored. MQTT 5 clients see this in the acknowledgement. MQTT 3 has no such
     /// code, so the connection is closed without one.
-    pub(super) fn refuse(&mut self, session: SessionHandle, token: Option<u64>, reason: ReasonCode) {
-        self.count_not_kept(1);
-        self.turn_away(session, token, reason);
+    pub(super) fn refuse_unstored(&mut self, session: SessionHandle, token: Option<u64>, reason: ReasonCode) {
+        self.count_unstored(1);
+        self.refuse_publish(session, token, reason);
     }
 
-    pub(super) fn turn_away(&mut self, session: SessionHandle, token: Option<u64>, reason: ReasonCode) {
+    pub(super) fn refuse_publish(&mut self, session: SessionHandle, token: Option<u64>, reason: ReasonCode) {
         let is_v5 = self.sessions.get_mut(session).is_some_and(|entry| entry.session.version() == Version::V5);
         if !is_v5 {
             self.close(session.slot, Closing::Server(reason));
         }
-        self.settle(session, token, reason);
+        self.ack_publish(session, token, reason);
     }
 
     /// Acknowledges a publication that only a peer with a full disk could not store. MQTT 5 clients get an error code.
     /// MQTT 3 clients get a normal acknowledgement. Otherwise they would repeat the message to all other receivers
     /// until the disk has free space.
-    fn tell_full_there(&mut self, session: SessionHandle, token: u64) {
-        self.count_not_kept(1);
+    fn ack_peer_full(&mut self, session: SessionHandle, token: u64) {
+        self.count_unstored(1);
         let is_v5 = self.sessions.get(session).is_some_and(|entry| entry.session.version() == Version::V5);
-        self.settle(session, Some(token), if is_v5 { ReasonCode::QuotaExceeded } else { ReasonCode::Success });
+        self.ack_publish(session, Some(token), if is_v5 { ReasonCode::QuotaExceeded } else { ReasonCode::Success });
     }
 
-    pub(super) fn settled(&mut self, tickets: impl IntoIterator<Item = (u64, Outcome)>) {
+    pub(super) fn settle_tickets(&mut self, tickets: impl IntoIterator<Item = (u64, Outcome)>) {
         for (token, outcome) in tickets {
             let Some(waiting) = self.turn.waiting.get_mut(&token) else { continue };
             if let Some((remaining, worst)) = waiting.progress() {
@@ -143,30 +143,30 @@ impl Shard {
             }
             match self.turn.waiting.remove(&token) {
                 Some(Waiting::Routed { session, token, worst: Outcome::Full, .. }) => {
-                    self.refuse(session, Some(token), ReasonCode::QuotaExceeded);
+                    self.refuse_unstored(session, Some(token), ReasonCode::QuotaExceeded);
                 }
                 Some(Waiting::Routed { session, token, worst: Outcome::FullThere, .. }) => {
-                    self.tell_full_there(session, token);
+                    self.ack_peer_full(session, token);
                 }
                 Some(Waiting::Routed { session, token, since, .. }) => {
                     self.counters.took(Span::Forward, since.elapsed());
-                    self.confirm(session, token);
+                    self.confirm_publish(session, token);
                 }
-                Some(Waiting::Released { id, size, worst, .. }) => {
-                    self.count_not_kept(u64::from(worst.is_refusal()));
-                    self.released(id, size);
+                Some(Waiting::Detached { id, size, worst, .. }) => {
+                    self.count_unstored(u64::from(worst.is_refusal()));
+                    self.finish_publish_once(id, size);
                 }
-                Some(Waiting::Live { session, answer }) => self.answer_subscribe(session, *answer),
-                Some(Waiting::Published { told, worst, .. }) => drop(told.send(!worst.is_refusal())),
+                Some(Waiting::Suback { session, suback: answer }) => self.send_suback(session, *answer),
+                Some(Waiting::Operator { result_tx: told, worst, .. }) => drop(told.send(!worst.is_refusal())),
                 Some(Waiting::Outbox { id, ticket, worst, .. }) => {
                     self.settle_row(id);
                     if let Some(ticket) = ticket {
-                        self.settled([(ticket.token, worst)]);
+                        self.settle_tickets([(ticket.token, worst)]);
                     }
                 }
-                Some(Waiting::Arrived(known)) => drop(known.send(outcome)), // its CONNECT may have been abandoned
+                Some(Waiting::Routes(known)) => drop(known.send(outcome)), // its CONNECT may have been abandoned
                 Some(Waiting::Redispatched { done: Some(done), worst, .. }) if worst.is_refusal() => done.fail(),
-                Some(Waiting::Redispatched { done: None, worst, .. }) if worst.is_refusal() => self.count_not_kept(1),
+                Some(Waiting::Redispatched { done: None, worst, .. }) if worst.is_refusal() => self.count_unstored(1),
                 Some(Waiting::Redispatched { .. }) | None => {}
             }
         }
@@ -175,10 +175,10 @@ impl Shard {
     /// The store does not respond. Clients that wait for it are disconnected, and other nodes that wait get a refusal.
     /// Nothing is undone: the store keeps trying, and this worker's state includes the changes. When a local publisher
     /// repeats its message, the message is recognized and waits for the same batch.
-    pub(super) fn late(&mut self) {
+    pub(super) fn handle_store_timeout(&mut self) {
         self.begin_turn();
         self.journal.has_failed = true;
-        let held = std::mem::take(&mut self.journal.held);
+        let held = std::mem::take(&mut self.journal.held_conns);
         let mut waiting: Vec<SessionHandle> = held.into_iter().flat_map(|(_, held)| held).collect();
         waiting.extend(self.turn.waiting.values().filter_map(|one| match one {
             Waiting::Routed { session, .. } => Some(*session),
@@ -190,7 +190,7 @@ impl Shard {
                 self.close(session.slot, Closing::Server(ReasonCode::ImplementationSpecificError));
             }
         }
-        for (_, outside) in std::mem::take(&mut self.journal.outside) {
+        for (_, outside) in std::mem::take(&mut self.journal.open_receipts) {
             outside.iter().filter_map(Weak::upgrade).for_each(|receipt| receipt.give_up());
         }
     }

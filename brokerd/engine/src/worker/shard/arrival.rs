@@ -15,9 +15,9 @@ use tokio::time::Instant;
 
 use crate::worker::journal::records;
 use crate::worker::parts::takeover::late_messages::MAX_SESSIONS;
-use crate::worker::parts::takeover::seen::Seen;
+use crate::worker::parts::takeover::seen::DuplicateFilter;
 use crate::worker::parts::takeover::watermarks::Watermarks;
-use crate::worker::sessions::entry::Stay;
+use crate::worker::sessions::entry::MoveState;
 use crate::worker::sessions::table::SessionHandle;
 use crate::worker::shard::Shard;
 use crate::worker::turn::Waiting;
@@ -29,11 +29,11 @@ pub(crate) struct FetchedSession {
     pub(crate) sid: Option<Sid>,
     pub(crate) epoch: Epoch,
     pub(crate) detached_at: store::UnixMillis,
-    pub(crate) after: u64,
+    pub(crate) last_seq: u64,
     /// The messages that the session has received. `page_watermarks` also contains its gap markers.
-    pub(crate) marks: Watermarks,
-    pub(crate) seen: Seen,
-    pub(crate) page_marks: Vec<MessageId>,
+    pub(crate) watermarks: Watermarks,
+    pub(crate) seen: DuplicateFilter,
+    pub(crate) page_watermarks: Vec<MessageId>,
     pub(crate) unfetched: Option<Unfetched>,
     pub(crate) is_in_batch: bool,
 }
@@ -45,23 +45,26 @@ impl Shard {
         let FetchedSession { session, identity, sid, epoch, .. } = fetched;
         let client_id = session.client_id().clone();
         if self.sessions.by_id(&client_id).is_some_and(|entry| entry.epoch > epoch) {
-            sid.into_iter().for_each(|sid| self.note(Op::DropSession { sid, epoch: epoch.0 }));
+            sid.into_iter().for_each(|sid| self.push_op(Op::DropSession { sid, epoch: epoch.0 }));
             return None;
         }
-        self.drop_outdated(&client_id);
-        let stay =
-            if fetched.is_in_batch || self.turn.service.is_replicated() { Stay::Incomplete } else { Stay::Settled };
-        let (slot, version) = self.settle_in(session, identity, sid, (epoch, stay), fetched.detached_at);
-        self.save(slot);
-        self.arrived(slot, fetched.after, true);
+        self.drop_outdated_session(&client_id);
+        let stay = if fetched.is_in_batch || self.turn.service.is_replicated() {
+            MoveState::Incomplete
+        } else {
+            MoveState::Settled
+        };
+        let (slot, version) = self.insert_offline(session, identity, sid, (epoch, stay), fetched.detached_at);
+        self.save_session(slot);
+        self.begin_arrival(slot, fetched.last_seq, true);
         if let Some(Unfetched { node, after }) = fetched.unfetched {
             self.expect_late_messages(&client_id, node.into(), after);
         }
         self.log().session_state(slot, "a session has arrived from another node");
         let session = self.sessions.handle(slot)?;
         if let Some(arrival) = self.arrivals.get_mut(session) {
-            arrival.set_received(fetched.marks, fetched.seen);
-            arrival.note_gaps(&fetched.page_marks);
+            arrival.set_received(fetched.watermarks, fetched.seen);
+            arrival.record_gaps(&fetched.page_watermarks);
         }
         if self.turn.service == Service::Degraded {
             self.recovered.add_newcomer(session);
@@ -71,9 +74,9 @@ impl Shard {
     }
 
     /// Removes the client's local session, because a later one has arrived from another node.
-    pub(super) fn drop_outdated(&mut self, client_id: &str) {
+    pub(super) fn drop_outdated_session(&mut self, client_id: &str) {
         let Some(slot) = self.sessions.find(client_id) else { return };
-        self.say_and_drop(slot, ReasonCode::SessionTakenOver);
+        self.disconnect(slot, ReasonCode::SessionTakenOver);
         if self.sessions.find(client_id) == Some(slot) {
             self.drop_moved(slot);
         }
@@ -83,10 +86,10 @@ impl Shard {
     /// `None` if they do already.
     pub(crate) fn when_routes_known(&mut self, version: u64) -> Option<oneshot::Receiver<Outcome>> {
         let (known_tx, known) = oneshot::channel();
-        let ticket = self.turn.wait(self.worker, Waiting::Arrived(known_tx));
+        let ticket = self.turn.add_waiter(self.worker, Waiting::Routes(known_tx));
         let is_known = self.shared.forward.when_live(version, ticket);
         if is_known {
-            self.turn.give_up(ticket);
+            self.turn.cancel_wait(ticket);
         }
         (!is_known).then_some(known)
     }
@@ -98,34 +101,35 @@ impl Shard {
         if entry.sid().is_none() {
             entry.session.unnumber();
         }
-        self.unload(session.slot);
-        self.will_waits(session.slot);
+        self.unload_bodies(session.slot);
+        self.replicate_will(session.slot);
     }
 
     /// Delivers an entry of a partition log to one session that is still moving here.
     pub(crate) fn deliver_early(&mut self, session: SessionHandle, entry: &LogEntry) {
-        let mut subscribers = self.own_subscribers(entry.message.topic());
+        let mut subscribers = self.local_subscribers(entry.message.topic());
         subscribers.retain(|one| self.sessions.handle(one.session) == Some(session));
-        self.deliver_here(&entry.message, &subscribers, self.own_among(&subscribers, entry.publisher), true);
+        self.deliver_local(&entry.message, &subscribers, self.find_publisher(&subscribers, entry.publisher), true);
     }
 
     /// Forgets a node's gaps that are no longer needed. Returns how many have expired unfilled. With `filled_before`,
     /// the queue of that node has arrived, so the watermarks of older gaps are valid for all sessions.
     pub(crate) fn sweep_gaps(&mut self, node: NodeTag, filled_before: Option<Instant>) -> Option<u64> {
-        let (source, settings) = (self.arrivals.gaps().source(node)?, &self.shared.settings);
-        let expired = source.sweep(settings.offline_time.max(settings.arrival), |it| self.sessions.get(it).is_some());
+        let (source, settings) = (self.arrivals.gaps().for_node(node)?, &self.shared.settings);
+        let expired =
+            source.sweep(settings.offline_time.max(settings.dedup_window), |it| self.sessions.get(it).is_some());
         self.counters.add(Metric::DuplicateFilterFull, source.take_unrecorded());
         if let Some(before) = filled_before {
-            source.forget_filled(before).all().for_each(|id| self.arrivals.hear(id));
+            source.forget_filled(before).all().for_each(|id| self.arrivals.record_received(id));
         }
         Some(expired)
     }
 
     /// Deletes an outdated session from the store. It still collects messages until the later session is live.
-    pub(crate) fn free_place(&mut self, client_id: &str) {
+    pub(crate) fn unstore_outdated(&mut self, client_id: &str) {
         let is_outdated = |slot: &u32| self.sessions.at(*slot).is_some_and(|entry| entry.is_departing);
         let Some(slot) = self.sessions.find(client_id).filter(is_outdated) else { return };
-        self.forget(slot);
+        self.unstore_session(slot);
         if let Some(entry) = self.sessions.at_mut(slot) {
             entry.session.keep(true); // its messages keep their numbers
         }
@@ -133,7 +137,7 @@ impl Shard {
 
     /// Whether the session here is newer than the one in the page. The other node did not learn that its session has
     /// ended.
-    pub(crate) fn has_later(&self, client_id: &str, page: &MovingPage) -> bool {
+    pub(crate) fn is_newer_than_page(&self, client_id: &str, page: &MovingPage) -> bool {
         let entry = self.sessions.by_id(client_id);
         entry.is_some_and(|entry| page.epoch != Epoch::default() && entry.epoch > page.epoch)
     }
@@ -150,7 +154,7 @@ impl Shard {
         self.begin_turn();
         let clock = Reading { now: self.turn.now, wall: page.wall };
         if let Some(arrival) = self.arrivals.get_mut(session) {
-            arrival.note_gaps(&page.marks);
+            arrival.record_gaps(&page.marks);
         }
         // No other member of the group has this copy.
         let is_wanted = |shard: &Self, one: &Delivery| {
@@ -167,7 +171,7 @@ impl Shard {
             let is_there = self.sessions.get_mut(session).is_some();
             let Some(delivery) = delivery.filter(|delivery| is_there && is_wanted(self, delivery)) else { continue };
             if let Some(arrival) = self.arrivals.get_mut(session) {
-                arrival.note_collected(delivery.copy_id());
+                arrival.record_collected(delivery.copy_id());
             }
             if !self.arrivals.is_duplicate(session, delivery.copy_id(), &self.counters) {
                 self.step(session.slot, |session, limits, now, out| session.deliver(&delivery, limits, now, out));
@@ -191,11 +195,11 @@ impl Shard {
     pub(crate) fn end_fetch(&mut self, session: SessionHandle, is_complete: bool) -> bool {
         let Some(entry) = self.sessions.get_mut(session) else { return false };
         if is_complete {
-            entry.stay = Stay::Complete;
+            entry.move_state = MoveState::Complete;
             self.end_collecting(session);
-            self.save(session.slot);
+            self.save_session(session.slot);
         } else {
-            self.discard(session.slot);
+            self.discard_copy(session.slot);
         }
         is_complete
     }
@@ -203,28 +207,28 @@ impl Shard {
     pub(crate) fn end_move(&mut self, session: SessionHandle, deletion: Deletion) {
         self.begin_turn();
         if deletion == Deletion::Refused {
-            return self.discard(session.slot);
+            return self.discard_copy(session.slot);
         }
         self.counters.inc(Metric::SessionFollowed);
-        self.settle_stay(session.slot);
+        self.settle_session(session.slot);
     }
 
     /// Marks a session as owned by this node for certain, and starts its timers.
-    pub(super) fn settle_stay(&mut self, slot: u32) {
+    pub(super) fn settle_session(&mut self, slot: u32) {
         let Some(entry) = self.sessions.at_mut(slot) else { return };
-        entry.stay = Stay::Settled;
+        entry.move_state = MoveState::Settled;
         if !entry.is_departing {
-            self.members_away(slot);
-            self.arm(slot);
+            self.set_member_offline(slot);
+            self.arm_timer(slot);
             self.claim_exclusives(slot);
         }
     }
 
     /// Deletes a session that another store has. The registrar is not notified, because the session has not ended.
-    pub(super) fn discard(&mut self, slot: u32) {
+    pub(super) fn discard_copy(&mut self, slot: u32) {
         self.log().session_state(slot, "discarded a session that another node has");
-        self.forget(slot);
-        if let Some((client_id, _)) = self.take_away(slot) {
+        self.unstore_session(slot);
+        if let Some((client_id, _)) = self.evict_session(slot) {
             self.takeovers.end_departure(&client_id);
         }
     }
@@ -239,18 +243,18 @@ impl Shard {
     }
 
     /// Whether a linked node still has messages for a session. The session cannot move again before they arrive.
-    pub(crate) fn lacks_late(&self, client_id: &str) -> bool {
-        self.takeovers.late().awaited(client_id).is_some_and(|node| self.shared.elsewhere.hears(node))
+    pub(crate) fn awaits_late_messages(&self, client_id: &str) -> bool {
+        self.takeovers.late().awaited_node(client_id).is_some_and(|node| self.shared.cluster.hears(node))
     }
 
     /// Starts the duplicate filter, because late messages may arrive twice. `None` if the session has ended or moved.
-    pub(crate) fn expects_late(&mut self, client_id: &str, after: u64) -> Option<(SessionHandle, Epoch)> {
+    pub(crate) fn begin_late_fetch(&mut self, client_id: &str, after: u64) -> Option<(SessionHandle, Epoch)> {
         self.begin_turn();
         let slot = self.sessions.find(client_id)?;
         let entry = self.sessions.at(slot)?; // if it departs, its next node waits for these messages
         let found = (entry.handle(slot), entry.epoch);
         if self.arrivals.at(&self.sessions, slot).is_none() {
-            self.arrived(slot, after, false);
+            self.begin_arrival(slot, after, false);
         }
         Some(found)
     }
@@ -263,7 +267,7 @@ impl Shard {
         from: Option<u32>,
         done: &Arc<OnDelivered>,
     ) -> bool {
-        let subscribers = self.own_subscribers(entry.message.topic());
+        let subscribers = self.local_subscribers(entry.message.topic());
         // The gaps must not intercept this delivery.
         let mut gaps = std::mem::take(self.arrivals.gaps());
         let lacks = |of: &&[Subscriber]| {
@@ -272,16 +276,16 @@ impl Shard {
         let lacking: Vec<_> =
             subscribers.chunk_by(|one, next| one.session == next.session).filter(lacks).flatten().copied().collect();
         if !lacking.is_empty() {
-            let from = from.or_else(|| self.own_among(&lacking, entry.publisher));
-            self.deliver_here(&entry.message, &lacking, from, true);
-            self.backpressure.hold_for(&lacking, Some(done));
+            let from = from.or_else(|| self.find_publisher(&lacking, entry.publisher));
+            self.deliver_local(&entry.message, &lacking, from, true);
+            self.backpressure.hold_receipt(&lacking, Some(done));
         }
         *self.arrivals.gaps() = gaps;
         !lacking.is_empty()
     }
 
     /// Batch moves need this: without replicas, only a single move finds the messages that wait behind a partition.
-    pub(crate) fn reaches_all(&self) -> bool {
+    pub(crate) fn reaches_all_peers(&self) -> bool {
         self.shared.forward.unreachable(0).is_empty()
     }
 }

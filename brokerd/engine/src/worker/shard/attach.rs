@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use brokerd_access::auth::{Identity, Standing};
+use brokerd_access::auth::{Identity, LoginStatus};
 use brokerd_base::metrics::Metric;
 use brokerd_base::overload::Step;
 use brokerd_base::registry::{Claim, Epoch};
@@ -14,12 +14,12 @@ use store::{Sid, State};
 use crate::listener;
 use crate::listener::Connected;
 use crate::transport::Transport;
-use crate::worker::parts::client_log::{ANOTHERS, Caller};
+use crate::worker::parts::client_log::{ClientInfo, FOREIGN_SESSION};
 use crate::worker::parts::takeover::claims::holder_of;
 use crate::worker::sessions::connection::Conn;
 use crate::worker::sessions::history::History;
 use crate::worker::shard::Shard;
-use crate::worker::shard::route::is_notice;
+use crate::worker::shard::route::is_bridge_status;
 
 impl Shard {
     /// Returns the session's slot, or `None` if a later CONNECT with the same client id came first.
@@ -55,7 +55,9 @@ impl Shard {
                 self.log().session_state(slot, "a client resumes its session");
                 slot
             }
-            None => self.create(&negotiated.client_id, negotiated.version, identity.clone(), History::new(now, now)),
+            None => {
+                self.create_session(&negotiated.client_id, negotiated.version, identity.clone(), History::new(now, now))
+            }
         };
         let terms = negotiated.clone();
         let (connack, limit) = (terms.connack(resumed.is_some()), terms.maximum_packet_size);
@@ -67,16 +69,16 @@ impl Shard {
             self.shared.connected.add();
         }
         (entry.epoch, entry.will_epoch) = (epoch, epoch);
-        entry.history.connected(now, negotiated.username.clone(), &identity.principal);
+        entry.history.record_connect(now, negotiated.username.clone(), &identity.principal);
         entry.clean_start = negotiated.clean_start;
         entry.identity = identity;
         self.set_quota(slot);
         let version = negotiated.version;
         let needs_review = resumed.is_some() && self.authorizer.policy().restricts_subscribers();
         if resumed.is_some() && !needs_review {
-            self.members_return(slot);
+            self.set_member_online(slot);
         }
-        self.keep(slot, place, negotiated.session_expiry > 0);
+        self.set_persistent(slot, place, negotiated.session_expiry > 0);
         self.step(slot, |session, limits, now, out| {
             out.promises = promises;
             codec::connack(&mut out.wire, version, &connack, limit);
@@ -88,23 +90,23 @@ impl Shard {
         if needs_review {
             self.begin_review(slot);
         }
-        self.keep_will(slot);
+        self.store_will(slot);
         for metric in [Metric::ConnackSent, Metric::PacketsSent, Metric::ClientConnected] {
             self.counters.inc(metric);
         }
-        self.save(slot);
-        self.arm(slot);
+        self.save_session(slot);
+        self.arm_timer(slot);
         self.log().connected(slot, resumed.is_some());
-        self.tell_connected(slot);
+        self.publish_connected(slot);
         Some(slot)
     }
 
     /// Handles bytes that arrived after the CONNECT, and schedules another read if necessary.
-    pub(crate) fn begin(&mut self, slot: u32, rest: &[u8]) {
+    pub(crate) fn start_reading(&mut self, slot: u32, rest: &[u8]) {
         self.auto_subscribe(slot);
         if !rest.is_empty() {
             self.begin_turn();
-            let used = self.packets(slot, rest, 0);
+            let used = self.handle_input(slot, rest, 0);
             self.keep_partial(slot, &rest[used..], true);
         }
         let Some(entry) = self.sessions.at_mut(slot) else { return };
@@ -113,14 +115,18 @@ impl Shard {
         if conn.is_broken {
             self.close(slot, Closing::Lost);
         } else if conn.transport.has_input() {
-            self.intake.look_again(conn, session);
+            self.intake.schedule_read(conn, session);
         }
     }
 
     /// Why a client gets no session. Under memory pressure, clients with an existing session may still connect, because
     /// they drain its queue.
-    pub(crate) fn refusal(&self, client_id: &str, identity: &Identity) -> Option<(ReasonCode, Option<&'static str>)> {
-        if let Some(objection) = self.objection(client_id, identity) {
+    pub(crate) fn connect_refusal(
+        &self,
+        client_id: &str,
+        identity: &Identity,
+    ) -> Option<(ReasonCode, Option<&'static str>)> {
+        if let Some(objection) = self.client_id_conflict(client_id, identity) {
             return Some((ReasonCode::NotAuthorized, Some(objection)));
         }
         if self.shared.overload.sheds(Step::NewClients) && self.sessions.find(client_id).is_none() {
@@ -131,7 +137,7 @@ impl Shard {
     }
 
     /// Why this node cannot accept a client's session at the moment.
-    pub(crate) fn unavailability(&self, connected: &Connected) -> Option<&'static str> {
+    pub(crate) fn unavailable_cause(&self, connected: &Connected) -> Option<&'static str> {
         if connected.through().state() == listener::State::Drained {
             return Some("its listener was drained before its CONNECT arrived"); // the node may be about to leave
         }
@@ -140,12 +146,12 @@ impl Shard {
 
     /// Why a client may not use this client id: another user's session has it, or the client's identity is no longer
     /// valid for it.
-    pub(crate) fn objection(&self, client_id: &str, identity: &Identity) -> Option<&'static str> {
+    pub(crate) fn client_id_conflict(&self, client_id: &str, identity: &Identity) -> Option<&'static str> {
         let existing = self.sessions.by_id(client_id);
         if existing.is_some_and(|entry| entry.identity.principal != identity.principal) {
-            return Some(ANOTHERS);
+            return Some(FOREIGN_SESSION);
         }
-        let stands = self.authorizer.policy().standing(client_id, identity) == Standing::Stands;
+        let stands = self.authorizer.policy().standing(client_id, identity) == LoginStatus::Stands;
         (!stands).then_some("its user was deleted, disabled or banned, or may not use this client id")
     }
 
@@ -164,22 +170,22 @@ impl Shard {
             Some(entry) if entry.is_departing && !is_store_shared => {} // another node may be fetching it with a lower epoch
             Some(entry) => entry.epoch = entry.epoch.max(epoch),
             None if !is_store_shared && (is_elsewhere || self.takeovers.has_earlier(client_id, epoch)) => {}
-            None => self.shared.elsewhere.release(client_id, epoch),
+            None => self.shared.cluster.release(client_id, epoch),
         }
     }
 
     /// Drops the will if it is a bridge's status message. Returns false for any other will, whose client must be
     /// refused.
-    pub(crate) fn drop_notice(&self, connected: &Connected, negotiated: &mut Negotiated) -> bool {
-        let Some(will) = negotiated.will.take_if(|will| is_notice(will.message.topic())) else { return false };
+    pub(crate) fn drop_status_will(&self, connected: &Connected, negotiated: &mut Negotiated) -> bool {
+        let Some(will) = negotiated.will.take_if(|will| is_bridge_status(will.message.topic())) else { return false };
         self.counters.inc(Metric::WillsDropped);
-        let caller = Caller::of(connected, &negotiated.client_id, negotiated.username.as_deref());
+        let caller = ClientInfo::new(connected, &negotiated.client_id, negotiated.username.as_deref());
         let reason = format_args!("only the broker can publish to `{}`", will.message.topic()).to_string();
-        self.log().write("dropped the will of a bridge", caller, &reason);
+        self.log().log_refusal("dropped the will of a bridge", caller, &reason);
         true
     }
 
-    pub(crate) fn claim(&self, negotiated: &Negotiated, identity: &Identity) -> Claim {
+    pub(crate) fn new_claim(&self, negotiated: &Negotiated, identity: &Identity) -> Claim {
         let slot = self.sessions.find(&negotiated.client_id);
         let known = slot.and_then(|slot| self.sessions.at(slot)).map(|entry| entry.epoch);
         Claim {

@@ -1,20 +1,20 @@
 //! Queries external sources for permissions. A task sends the queries, and posts the answers. Meanwhile, the packets of
 //! that client stay unread, so its session has nothing to undo.
 
-use brokerd_access::auth::{Action, Answers, Credentials, Decisions, Question, Verdict};
+use brokerd_access::auth::{Action, AuthzQuery, Credentials, DecisionCache, QueryResults, Verdict};
 use brokerd_base::metrics::Metric;
 use mqtt::Qos;
 use mqtt::packet::{Packet, Publish};
 
-use crate::worker::mailbox::command::{Command, Purpose, Resume};
-use crate::worker::parts::authorizer::{Asker, without_exclusive};
+use crate::worker::mailbox::command::{AfterAuthz, Command, QueryPurpose};
+use crate::worker::parts::authorizer::{Requester, without_exclusive};
 use crate::worker::sessions::entry::Entry;
 use crate::worker::sessions::table::SessionHandle;
-use crate::worker::settings::rewrite::Who;
+use crate::worker::settings::rewrite::ClientNames;
 use crate::worker::shard::Shard;
 
 impl Shard {
-    pub(super) fn trim(&mut self, session: SessionHandle) {
+    pub(super) fn trim_authz_cache(&mut self, session: SessionHandle) {
         // An unfinished SUBSCRIBE still needs its answers.
         let entry = self.sessions.get_mut(session).filter(|_| !self.indexing.is_busy_with(session));
         if let Some(access) = entry.and_then(Entry::access_mut) {
@@ -24,35 +24,35 @@ impl Shard {
 
     /// Returns false if the packet must stay unread. It is then decoded again, after the answers.
     #[inline(never)]
-    pub(super) fn is_decided(&mut self, slot: u32, packet: &Packet<'_>) -> bool {
+    pub(super) fn preauthorize(&mut self, slot: u32, packet: &Packet<'_>) -> bool {
         let Some(entry) = self.sessions.at(slot) else { return true };
         match packet {
-            _ if entry.conn.as_ref().is_some_and(|conn| conn.is_asking) => false,
-            Packet::Publish(_) if self.authorizer.holds_back(entry, slot) => {
+            _ if entry.conn.as_ref().is_some_and(|conn| conn.awaits_authz) => false,
+            Packet::Publish(_) if self.authorizer.blocks_connection(entry, slot) => {
                 let client_id = entry.session.client_id().clone();
-                self.sessions.conn_mut(slot).into_iter().for_each(|conn| conn.is_asking = true);
+                self.sessions.conn_mut(slot).into_iter().for_each(|conn| conn.awaits_authz = true);
                 self.outdate_pending_wills(&client_id); // another node may have sent a will since
                 false
             }
-            Packet::Publish(publish) => self.is_publish_decided(slot, publish),
+            Packet::Publish(publish) => self.preauthorize_publish(slot, publish),
             Packet::Subscribe(subscribe) => {
                 let (shared, client_id) = (self.shared.clone(), entry.session.client_id().clone());
                 let username = entry.username().map(str::to_owned);
-                let who = Who { client_id: &client_id, username: username.as_deref() };
+                let who = ClientNames { client_id: &client_id, username: username.as_deref() };
                 let rewritten = |filter: &str| shared.rewrite.filter(filter, who).unwrap_or_else(|| filter.to_owned());
                 let mut filters = subscribe.filters().map(|one| (rewritten(one.filter), one.options.qos));
-                self.know_filters(slot, &mut filters, Resume::Read)
+                self.preauthorize_filters(slot, &mut filters, AfterAuthz::Read)
             }
             _ => true,
         }
     }
 
-    fn is_publish_decided(&mut self, slot: u32, publish: &Publish<'_>) -> bool {
+    fn preauthorize_publish(&mut self, slot: u32, publish: &Publish<'_>) -> bool {
         let Some(entry) = self.sessions.at_mut(slot) else { return true };
         // The topic must be the one that the session will see: see `Shard::rewrite_and_handle`.
-        let who = || Who { client_id: entry.session.client_id(), username: entry.username() };
+        let who = || ClientNames { client_id: entry.session.client_id(), username: entry.username() };
         let rewritten =
-            if self.shared.rewrite.is_empty() { None } else { self.shared.rewrite.name(publish.topic, who()) };
+            if self.shared.rewrite.is_empty() { None } else { self.shared.rewrite.topic(publish.topic, who()) };
         let topic = match rewritten.as_deref().unwrap_or(publish.topic) {
             "" => publish.topic_alias.and_then(|alias| entry.session.connection()?.topic_of_alias(alias)),
             topic => Some(topic),
@@ -63,19 +63,19 @@ impl Shard {
         };
         // The client continues with an answer that has just expired, while a task refreshes it.
         if entry.access_mut().is_some_and(|access| access.decisions.prolong(&question, self.turn.now)) {
-            self.ask_for_client(slot, vec![question], Purpose::Refresh);
-            return self.is_publish_decided(slot, publish);
+            self.query_for_client(slot, vec![question], QueryPurpose::Refresh);
+            return self.preauthorize_publish(slot, publish);
         }
-        self.pause_for(slot, vec![question], Resume::Read);
+        self.pause_for_authz(slot, vec![question], AfterAuthz::Read);
         false
     }
 
     /// Queries the sources about filters without a cached answer. Returns false if the client must wait.
-    pub(super) fn know_filters(
+    pub(super) fn preauthorize_filters(
         &mut self,
         slot: u32,
         filters: &mut dyn Iterator<Item = (String, Qos)>,
-        then: Resume,
+        then: AfterAuthz,
     ) -> bool {
         let Some(entry) = self.sessions.at_mut(slot) else { return true };
         let questions =
@@ -83,70 +83,70 @@ impl Shard {
         if questions.is_empty() {
             return true;
         }
-        self.pause_for(slot, questions, then);
+        self.pause_for_authz(slot, questions, then);
         false
     }
 
     /// Stops reading a client until its queries are answered.
-    fn pause_for(&mut self, slot: u32, questions: Vec<Question>, then: Resume) {
-        self.sessions.conn_mut(slot).into_iter().for_each(|conn| conn.is_asking = true);
-        self.ask_for_client(slot, questions, |asker| Purpose::Packet(asker, then));
+    fn pause_for_authz(&mut self, slot: u32, questions: Vec<AuthzQuery>, then: AfterAuthz) {
+        self.sessions.conn_mut(slot).into_iter().for_each(|conn| conn.awaits_authz = true);
+        self.query_for_client(slot, questions, |asker| QueryPurpose::Packet(asker, then));
     }
 
-    pub(super) fn ask_for_client(
+    pub(super) fn query_for_client(
         &mut self,
         slot: u32,
-        questions: Vec<Question>,
-        purpose: impl FnOnce(Asker) -> Purpose,
+        questions: Vec<AuthzQuery>,
+        purpose: impl FnOnce(Requester) -> QueryPurpose,
     ) {
         if let Some((asker, client)) = self.sessions.at_mut(slot).and_then(|it| self.authorizer.begin_request(it, slot))
         {
-            self.ask_authorizers(client, questions, purpose(asker));
+            self.query_sources(client, questions, purpose(asker));
         }
     }
 
-    pub(super) fn ask_authorizers(&self, client: Credentials, questions: Vec<Question>, purpose: Purpose) {
+    pub(super) fn query_sources(&self, client: Credentials, questions: Vec<AuthzQuery>, purpose: QueryPurpose) {
         self.counters.add(Metric::AuthorizationAsked, questions.len() as u64);
         let policy = self.authorizer.policy().clone();
-        self.spawn(async move { Command::Permissions(purpose, policy.ask(client.into(), questions).await) });
+        self.spawn(async move { Command::AuthzAnswered(purpose, policy.ask(client.into(), questions).await) });
     }
 
-    pub(super) fn permissions_answered(&mut self, purpose: Purpose, answers: Answers) {
+    pub(super) fn handle_authz_answers(&mut self, purpose: QueryPurpose, answers: QueryResults) {
         self.begin_turn();
         self.counters.add(Metric::AuthorizationErrors, answers.errors() as u64);
         let (are_outdated, now) = (answers.are_outdated(), self.turn.now);
         match purpose {
-            Purpose::Packet(asker, then) => {
-                if self.authorizer.learn(&mut self.sessions, asker, answers, now) {
-                    self.resume_after_answers(asker.session, then);
+            QueryPurpose::Packet(asker, then) => {
+                if self.authorizer.cache_answers(&mut self.sessions, asker, answers, now) {
+                    self.resume_after_authz(asker.session, then);
                     if are_outdated {
                         self.schedule_review(asker.session.slot); // the review after the change has not seen this request
                     }
                 }
             }
-            Purpose::Refresh(asker) => {
-                if self.authorizer.learn(&mut self.sessions, asker, answers, now) {
+            QueryPurpose::Refresh(asker) => {
+                if self.authorizer.cache_answers(&mut self.sessions, asker, answers, now) {
                     self.sessions.get_mut(asker.session).into_iter().for_each(Entry::unpin_answers);
-                    self.trim(asker.session);
+                    self.trim_authz_cache(asker.session);
                 }
             }
-            Purpose::Review(asker) => {
-                if !self.authorizer.learn(&mut self.sessions, asker, answers, now) || are_outdated {
-                    self.forget_answers(asker.session.slot);
+            QueryPurpose::Review(asker) => {
+                if !self.authorizer.cache_answers(&mut self.sessions, asker, answers, now) || are_outdated {
+                    self.unpin_review_answers(asker.session.slot);
                 }
-                self.run_review(asker.session.slot, Decisions::default());
+                self.run_review(asker.session.slot, DecisionCache::default());
                 self.start_reviews();
             }
-            Purpose::OfflineReview(session, epoch, mut decisions) => {
+            QueryPurpose::OfflineReview(session, epoch, mut decisions) => {
                 if self.sessions.get(session).is_some_and(|entry| entry.epoch == epoch) && !are_outdated {
                     self.authorizer.policy().learn(&mut decisions, answers, now);
                 } else {
-                    decisions = Decisions::default();
+                    decisions = DecisionCache::default();
                 }
                 self.run_review(session.slot, decisions);
                 self.start_reviews();
             }
-            Purpose::Pending(key, identity, mut decisions) => {
+            QueryPurpose::Pending(key, identity, mut decisions) => {
                 self.authorizer.policy().learn(&mut decisions, answers, now);
                 self.decide_pending(key, (!are_outdated).then_some((identity, decisions)));
                 self.check_pending();
@@ -154,17 +154,17 @@ impl Shard {
         }
     }
 
-    pub(super) fn resume_after_answers(&mut self, session: SessionHandle, then: Resume) {
+    pub(super) fn resume_after_authz(&mut self, session: SessionHandle, then: AfterAuthz) {
         let Some(entry) = self.sessions.get_mut(session) else { return };
         let Some(conn) = &mut entry.conn else { return };
-        conn.is_asking = false;
-        self.intake.look_again(conn, session);
+        conn.awaits_authz = false;
+        self.intake.schedule_read(conn, session);
         entry.session.heard(self.turn.now);
-        if then == Resume::AutoSubscribe {
+        if then == AfterAuthz::AutoSubscribe {
             self.auto_subscribe(session.slot);
         }
-        self.read_on(session);
-        self.trim(session);
+        self.handle_buffered(session);
+        self.trim_authz_cache(session);
     }
 
     /// Records a request without permission: in the log, in a trace, and in `brokerctl clients show`.
@@ -185,7 +185,7 @@ impl Shard {
         let result = if verdict == Verdict::Deny { "denied" } else { "unavailable" };
         let Some(entry) = self.sessions.at_mut(slot) else { return };
         let cause = self.authorizer.cause_of_denial(entry, action, qos, retain);
-        entry.history.refused(verb, topic, result, &cause);
+        entry.history.record_refusal(verb, topic, result, &cause);
         self.log().denied(slot, verb, topic, result, &cause);
     }
 }

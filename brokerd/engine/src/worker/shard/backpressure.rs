@@ -21,86 +21,88 @@ impl Shard {
     }
 
     /// Makes a publication wait for these sessions. Sessions that have caught up meanwhile confirm at once.
-    pub(super) fn wait_for(&self, held: &[(u16, u32)], ticket: Option<Ticket>) {
+    pub(super) fn wait_for_receivers(&self, held: &[(u16, u32)], ticket: Option<Ticket>) {
         let Some(ticket) = ticket.filter(|_| !held.is_empty()) else { return };
         self.counters.inc(Metric::PublishersWaited);
         let confirmed = self.backpressure.wait_for(held, ticket);
         if !confirmed.is_empty() {
-            self.shared.boxes.settled(ticket.worker, confirmed);
+            self.shared.mailboxes.settled(ticket.worker, confirmed);
         }
     }
 
     /// Checks the queue of a session after a step that changed it.
-    pub(super) fn follow(&mut self, slot: u32) {
+    pub(super) fn check_queue(&mut self, slot: u32) {
         let all_lost = self.out.tally.queue_full;
-        if all_lost > self.turn.told_full {
-            self.turn.loser = self.sessions.handle(slot).or(self.turn.loser);
-            let lost = all_lost - std::mem::replace(&mut self.turn.told_full, all_lost);
+        if all_lost > self.turn.reported_drops {
+            self.turn.dropping_client = self.sessions.handle(slot).or(self.turn.dropping_client);
+            let lost = all_lost - std::mem::replace(&mut self.turn.reported_drops, all_lost);
             self.log().lost_messages(slot, lost);
         }
         let Some(entry) = self.sessions.at(slot) else { return };
-        if entry.own_queue() != 0 {
-            return self.follow_own_queue(slot);
+        if entry.queue_tag() != 0 {
+            return self.check_custom_queue(slot);
         }
         if entry.conn.is_none() {
             return;
         }
-        let (queue, limits, wait) = (QueueState::of(entry), &self.limits.queue, self.shared.settings.queue_wait);
+        let (queue, limits, wait) = (QueueState::new(entry), &self.limits.queue, self.shared.settings.queue_wait);
         if queue.messages > 0 {
-            self.members.check_soon(slot, queue.has_quarters(2, limits));
+            self.members.check_soon(slot, queue.reaches_quarters(2, limits));
         }
         if let Some(change) = self.backpressure.update(entry.handle(slot), queue, limits, wait, self.turn.now) {
-            self.change_flow(slot, change);
+            self.apply_flow_change(slot, change);
         }
     }
 
     /// Releases the publishers of a session, because it has caught up or lost its connection.
-    pub(super) fn caught_up(&mut self, slot: u32) {
+    pub(super) fn end_backlog(&mut self, slot: u32) {
         if let Some(change) = self.backpressure.end_backlog(slot) {
-            self.change_flow(slot, change);
+            self.apply_flow_change(slot, change);
         }
     }
 
     /// Checks the sessions that are still behind after `persistence.queue_wait`.
-    pub(super) fn give_up_waiting(&mut self) {
+    pub(super) fn check_slow_sessions(&mut self) {
         loop {
-            let (queue_of, wait) = (|slot| self.sessions.at(slot).map(QueueState::of), self.shared.settings.queue_wait);
+            let (queue_of, wait) =
+                (|slot| self.sessions.at(slot).map(QueueState::new), self.shared.settings.queue_wait);
             let slow = self.backpressure.next_slow(queue_of, &self.limits.queue, wait, self.turn.now);
             let Some((slot, change)) = slow else { return };
-            self.change_flow(slot, change);
+            self.apply_flow_change(slot, change);
             self.log().report_slow_reader(slot);
         }
     }
 
-    fn change_flow(&mut self, slot: u32, FlowChange { is_flowing, mut released }: FlowChange) {
+    fn apply_flow_change(&mut self, slot: u32, FlowChange { is_flowing, mut released }: FlowChange) {
         if let Some((entry, is_flowing)) = self.sessions.at_mut(slot).zip(is_flowing) {
             entry.session.flow(is_flowing);
         }
         released.tickets.sort_unstable_by_key(|ticket| ticket.worker);
         for of_worker in released.tickets.chunk_by(|a, b| a.worker == b.worker) {
             let settled = of_worker.iter().map(|ticket| (ticket.token, Outcome::Done)).collect();
-            self.shared.boxes.settled(of_worker[0].worker, settled);
+            self.shared.mailboxes.settled(of_worker[0].worker, settled);
         }
         if released.are_paused {
-            self.shared.boxes.uncongested();
+            self.shared.mailboxes.uncongested();
         }
     }
 
     /// Checks a queue with its own limits after a step that changed it. It accepts messages again when an eighth of it is
     /// free, because each change reaches all nodes.
-    pub(super) fn follow_own_queue(&mut self, slot: u32) {
+    pub(super) fn check_custom_queue(&mut self, slot: u32) {
         let Some(entry) = self.sessions.at(slot) else { return };
-        let (limits, bytes) = (&self.shared.settings.own_queues.at(entry.own_queue()).queue, entry.session.depths().3);
+        let (limits, bytes) =
+            (&self.shared.settings.custom_queues.limits_at(entry.queue_tag()).queue, entry.session.depths().3);
         let is_full = self.backpressure.is_refusing(slot);
         if is_full && bytes < limits.bytes - limits.bytes / 8 {
-            self.accept_again(slot);
+            self.end_refusing(slot);
         } else if !is_full && limits.refuses(bytes) {
-            self.refuse_from_now(slot);
+            self.begin_refusing(slot);
         }
     }
 
     #[cold]
-    fn refuse_from_now(&mut self, slot: u32) {
+    fn begin_refusing(&mut self, slot: u32) {
         let Some(entry) = self.sessions.at(slot) else { return };
         // Other members get the messages of a shared subscription. QoS 0 is dropped and counted.
         let is_refused = |one: &&Granted| !one.is_shared() && one.options.qos != Qos::AtMostOnce;
@@ -119,14 +121,14 @@ impl Shard {
             self.shared.index.subscribe(filter, subscriber, || self.shared.forward.route_changed(filter, true));
         }
         let (client, waiting) = (&**entry.session.client_id(), entry.session.depths().2);
-        self.shared.settings.own_queues.troubles.full.lock().insert(client.to_owned());
-        self.log().queue_refuses(client, waiting);
+        self.shared.settings.custom_queues.problems.full.lock().insert(client.to_owned());
+        self.log().queue_full(client, waiting);
         self.backpressure.begin_refusing(slot, filters);
     }
 
     /// Accepts messages again, because the queue has capacity, or because the session or its subscriptions change. A
     /// queue that is still full refuses again after the next message.
-    pub(super) fn accept_again(&mut self, slot: u32) {
+    pub(super) fn end_refusing(&mut self, slot: u32) {
         let Some(filters) = self.backpressure.end_refusing(slot) else { return };
         for filter in filters {
             let last = || {
@@ -136,14 +138,14 @@ impl Shard {
         }
         if let Some(entry) = self.sessions.at(slot) {
             let client = &**entry.session.client_id();
-            self.shared.settings.own_queues.troubles.full.lock().remove(client);
+            self.shared.settings.custom_queues.problems.full.lock().remove(client);
         }
     }
 
     /// Whether a full queue refuses this topic. A client never waits for itself: a bridge could not empty its queue if
     /// that queue refused what the bridge fetches.
     #[cold]
-    pub(super) fn is_refused(&mut self, topic: &str, from: Option<u32>) -> bool {
+    pub(super) fn hits_full_queue(&mut self, topic: &str, from: Option<u32>) -> bool {
         let mut matches = std::mem::take(&mut self.turn.matches);
         matches.clear();
         self.shared.index.full_queues(topic, &mut matches);
@@ -163,12 +165,12 @@ impl Shard {
             return;
         };
         let session = entry.handle(slot);
-        let Some(conn) = entry.conn.as_mut().filter(|conn| conn.is_owed) else {
+        let Some(conn) = entry.conn.as_mut().filter(|conn| conn.owes_acks) else {
             return;
         };
         if !entry.session.owes_too_many() {
-            conn.is_owed = false;
-            self.intake.look_again(conn, session);
+            conn.owes_acks = false;
+            self.intake.schedule_read(conn, session);
             entry.session.heard(self.turn.now);
         }
     }
@@ -182,7 +184,7 @@ impl Shard {
                     && let Some(conn) = &mut entry.conn
                 {
                     conn.is_congested = false;
-                    self.intake.look_again(conn, session);
+                    self.intake.schedule_read(conn, session);
                     entry.session.heard(self.turn.now);
                 }
             },
@@ -190,7 +192,7 @@ impl Shard {
     }
 
     #[cold]
-    pub(super) fn pause_feeder(&mut self, from: Option<u32>, peers: PeerSet) {
-        self.backpressure.add_feeder(from.and_then(|slot| self.sessions.handle(slot)), peers);
+    pub(super) fn pause_for_peers(&mut self, from: Option<u32>, peers: PeerSet) {
+        self.backpressure.pause_for_peers(from.and_then(|slot| self.sessions.handle(slot)), peers);
     }
 }

@@ -11,7 +11,7 @@ use crate::worker::shard::Shard;
 
 /// Minimum bytes per second of an unfinished packet for its client to count as alive. Even the slowest modems exceed
 /// this.
-const SLOWEST: u64 = 128;
+const MIN_BYTES_PER_SEC: u64 = 128;
 
 impl Shard {
     /// Closes a connection. MQTT 5 clients get a DISCONNECT with the reason. Flushes the buffer once without waiting,
@@ -26,8 +26,8 @@ impl Shard {
         }
         let mut is_unanswered = false;
         if let Some(conn) = &mut entry.conn {
-            conn.drop_held();
-            is_unanswered = conn.is_unanswered();
+            conn.drop_held_output();
+            is_unanswered = conn.lacks_connack();
         }
         let version = entry.session.version();
         let said = match closing {
@@ -46,12 +46,12 @@ impl Shard {
         if self.tracer.is_on() {
             self.tracer.last_output(&self.sessions, slot);
         }
-        self.write(slot);
+        self.write_conn(slot);
         self.log().disconnected(slot, closing);
         self.drop_conn(slot, closing);
     }
 
-    pub(crate) fn say_and_drop(&mut self, slot: u32, reason: ReasonCode) {
+    pub(crate) fn disconnect(&mut self, slot: u32, reason: ReasonCode) {
         if reason == ReasonCode::SessionTakenOver {
             self.log().report_takeover(slot);
         }
@@ -72,32 +72,32 @@ impl Shard {
             entry.identity.note_certificate(|| conn.connected.chain(&conn.transport));
         }
         conn.transport.close();
-        if let Some(ticket) = conn.partial.take().and_then(|partial| partial.ticket) {
+        if let Some(ticket) = conn.partial.take().and_then(|partial| partial.id) {
             self.intake.partials.lock().release(ticket);
         }
         let offline = self.offline.add();
         let keep_alive = entry.session.connection().map_or(0, |connection| connection.keep_alive);
-        entry.history.disconnected(wall_millis(), &conn.connected, keep_alive);
-        self.intake.paced.forget(entry.handle(slot));
-        self.intake.greedy -= usize::from(conn.is_greedy);
+        entry.history.record_disconnect(wall_millis(), &conn.connected, keep_alive);
+        self.intake.rate_limits.forget(entry.handle(slot));
+        self.intake.greedy_count -= usize::from(conn.is_greedy);
         let (client_id, identity) = (entry.session.client_id().clone(), entry.identity.clone());
         let (had_will, epoch, is_stored) = (entry.session.will().is_some(), entry.will_epoch, entry.sid().is_some());
         let will = entry.session.detach(closing, now);
         let will_is_deleted = had_will && will.is_none() && entry.session.will().is_none();
-        let (is_over, has_own_queue) = (entry.session.expiry() == 0, entry.own_queue() != 0);
+        let (is_over, has_own_queue) = (entry.session.expiry() == 0, entry.queue_tag() != 0);
         self.counters.inc(Metric::ClientDisconnected);
         if !entry.is_bridge() {
             self.shared.connected.remove();
         }
-        self.buffer_pool.keep(std::mem::take(&mut conn.wire));
+        self.buffer_pool.put(std::mem::take(&mut conn.wire));
         // A client that has disconnected reads nothing more, so its socket can close at once.
         let has_left = !matches!(closing, Closing::Violation(_) | Closing::Server(_));
         if !has_left || !conn.transport.is_plain() {
-            self.intake.parted.push(conn.transport);
+            self.intake.closed.push(conn.transport);
         }
         drop(conn.connected);
-        self.caught_up(slot);
-        self.tell_disconnected(slot, event, closing);
+        self.end_backlog(slot);
+        self.publish_disconnected(slot, event, closing);
         match will {
             // The new owner of the session waits for this will.
             Some(will) if closing == Closing::Server(ReasonCode::SessionTakenOver) => {
@@ -105,7 +105,7 @@ impl Shard {
             }
             Some(will) => self.send_own_will(&client_id, &identity, epoch, will, is_stored),
             None if will_is_deleted => self.withdraw_will(&client_id, epoch),
-            None => self.will_waits(slot),
+            None => self.replicate_will(slot),
         }
         // After a takeover, the client is already connected again, so the limit for offline sessions does not apply.
         let is_staying = closing != Closing::Server(ReasonCode::SessionTakenOver);
@@ -116,19 +116,19 @@ impl Shard {
             self.log().node_limit("sessions without a connection", &limit);
         }
         if is_over || is_crowded {
-            self.end(slot, Metric::SessionTerminated);
+            self.end_session(slot, Metric::SessionTerminated);
         } else {
             if is_staying {
-                self.members_away(slot);
-                self.unload(slot);
+                self.set_member_offline(slot);
+                self.unload_bodies(slot);
             }
-            self.save(slot);
-            self.arm(slot);
+            self.save_session(slot);
+            self.arm_timer(slot);
         }
     }
 
     /// Ends a session without a connection. Publishes its pending will and removes its subscriptions.
-    pub(crate) fn end(&mut self, slot: u32, why: Metric) {
+    pub(crate) fn end_session(&mut self, slot: u32, why: Metric) {
         let Some(entry) = self.sessions.at_mut(slot) else {
             return;
         };
@@ -141,23 +141,23 @@ impl Shard {
         if entry.is_departing {
             self.takeovers.end_departure(&client_id);
         }
-        let left = self.reclaim(slot, of_others.iter().cloned(), true);
-        self.forget(slot);
+        let left = self.take_undelivered(slot, of_others.iter().cloned(), true);
+        self.unstore_session(slot);
         self.unindex_all(slot, &of_others, gone);
         self.sessions.remove(slot);
         self.offline.remove();
         self.counters.inc(why);
-        self.pass_on(slot, left);
+        self.reassign(slot, left);
         if let Some(will) = will {
             self.send_own_will(&client_id, &identity, will_epoch, will, is_stored);
         }
-        if !self.wills.ends(&client_id, epoch) {
-            self.shared.elsewhere.release(&client_id, epoch);
+        if !self.wills.record_end(&client_id, epoch) {
+            self.shared.cluster.release(&client_id, epoch);
         }
         self.sweep_timers();
     }
 
-    pub(super) fn session_due(&mut self, slot: u32) {
+    pub(super) fn handle_timeout(&mut self, slot: u32) {
         let (now, write_buffer) = (self.turn.now, self.shared.settings.session.write_buffer);
         let Some(entry) = self.sessions.at_mut(slot).filter(|entry| !entry.is_moving()) else {
             return;
@@ -165,7 +165,7 @@ impl Shard {
         match entry.session.due(now) {
             Due::Nothing => {}
             // A client that the worker does not read is not silent.
-            Due::KeepAlive if entry.conn.as_ref().is_some_and(|conn| conn.is_kept_waiting(write_buffer)) => {
+            Due::KeepAlive if entry.conn.as_ref().is_some_and(|conn| conn.is_stalled_by_broker(write_buffer)) => {
                 entry.session.heard(now);
             }
             Due::KeepAlive if is_sending(entry) => entry.session.heard(now),
@@ -175,19 +175,20 @@ impl Shard {
                 let (client_id, identity) = (entry.session.client_id().clone(), entry.identity.clone());
                 let (epoch, is_stored) = (entry.will_epoch, entry.sid().is_some());
                 // Its client was never connected to this node.
-                let is_adopted = is_stored && self.turn.service.is_replicated() && entry.history.last().is_none();
+                let is_adopted =
+                    is_stored && self.turn.service.is_replicated() && entry.history.last_connection().is_none();
                 self.counters.add(Metric::WillsSent, is_adopted.into());
                 self.send_own_will(&client_id, &identity, epoch, message, is_stored);
-                self.save(slot);
+                self.save_session(slot);
             }
-            Due::Expired => self.end(slot, Metric::SessionTerminated),
+            Due::Expired => self.end_session(slot, Metric::SessionTerminated),
         }
     }
 
     /// Closes a connection whose client has connected again. Event rules learn whether that was a clean start.
     pub(super) fn drop_taken_over(&mut self, slot: u32, is_clean: bool) {
         self.presence.set_discarding(is_clean);
-        self.say_and_drop(slot, ReasonCode::SessionTakenOver);
+        self.disconnect(slot, ReasonCode::SessionTakenOver);
         self.presence.set_discarding(false);
     }
 
@@ -200,12 +201,12 @@ impl Shard {
             self.log().takeover(slot);
             self.drop_taken_over(slot, clean_start); // [MQTT-3.1.4-3]
         } else {
-            self.session_due(slot); // its will or expiry may be due before its timer has run
+            self.handle_timeout(slot); // its will or expiry may be due before its timer has run
         }
         // A session with expiry 0 has just ended with its connection.
         self.sessions.at(slot)?;
         if clean_start {
-            self.end(slot, Metric::SessionDiscarded);
+            self.end_session(slot, Metric::SessionDiscarded);
             return None;
         }
         self.delete_will(slot);
@@ -219,5 +220,5 @@ impl Shard {
 fn is_sending(entry: &mut Entry) -> bool {
     let keep_alive = entry.session.connection().map_or(0, |connection| connection.keep_alive);
     let partial = entry.conn.as_mut().and_then(|conn| conn.partial.as_mut());
-    partial.is_some_and(|partial| partial.news() as u64 * 2 >= u64::from(keep_alive) * 3 * SLOWEST)
+    partial.is_some_and(|partial| partial.take_progress() as u64 * 2 >= u64::from(keep_alive) * 3 * MIN_BYTES_PER_SEC)
 }

@@ -11,9 +11,9 @@ use mqtt::{Message, MessageId, Qos, ReasonCode, Time};
 use store::Op;
 
 use crate::worker::journal::records;
-use crate::worker::parts::authorizer::pending::{Kind, Publication};
+use crate::worker::parts::authorizer::pending::{PendingKind, PendingPublish};
 use crate::worker::parts::delayed::{DelayedMessage, OPERATOR, parse_delay};
-use crate::worker::parts::rule_runner::RULE;
+use crate::worker::parts::rule_runner::RULE_CLIENT_ID;
 use crate::worker::shard::Shard;
 use crate::worker::turn::Waiting;
 
@@ -23,7 +23,12 @@ const MAX_DUE_PER_TURN: usize = 256;
 impl Shard {
     /// Holds an authorized publication to `$delayed/...` until it is due. Returns the reason code for its
     /// acknowledgement.
-    pub(super) fn delay(&mut self, client_id: Arc<str>, identity: Identity, message: &Message) -> ReasonCode {
+    pub(super) fn schedule_delayed(
+        &mut self,
+        client_id: Arc<str>,
+        identity: Identity,
+        message: &Message,
+    ) -> ReasonCode {
         let Some((delay, inner)) = parse_delay(message.topic(), wall_millis() / 1000) else {
             self.counters.inc(Metric::MessagesDropped);
             return ReasonCode::TopicNameInvalid;
@@ -39,19 +44,19 @@ impl Shard {
         self.counters.inc(Metric::MessagesDelayed);
         let at = self.turn.now.after_secs(delay);
 
-        later.id = delayed_id(&self.shared.node, self.shared.hybrid.now());
-        self.note_delayed(&later, at, &client_id, &identity);
+        later.id = delayed_id(&self.shared.node, self.shared.hybrid_clock.now());
+        self.store_delayed(&later, at, &client_id, &identity);
         self.delayed.push(at, later, client_id, identity);
         ReasonCode::Success
     }
 
-    pub(super) fn note_delayed(&mut self, message: &Message, due: Time, client_id: &str, identity: &Identity) {
+    pub(super) fn store_delayed(&mut self, message: &Message, due: Time, client_id: &str, identity: &Identity) {
         if self.shared.store.is_some() {
-            self.note(records::put_delayed(message, due, client_id, identity, self.shared.clock()));
+            self.push_op(records::put_delayed(message, due, client_id, identity, self.shared.clock()));
         }
     }
 
-    pub(super) fn release_delayed(&mut self) {
+    pub(super) fn publish_due_delayed(&mut self) {
         self.delayed
             .pause_for_store(self.turn.now, || self.shared.store.as_ref().is_some_and(|it| it.is_out_of_room()));
         for _ in 0..MAX_DUE_PER_TURN {
@@ -59,9 +64,9 @@ impl Shard {
                 return;
             };
             if self.must_wait_for_cluster(&held.message) {
-                self.delayed.put_back(DelayedMessage { at: self.turn.now.after_secs(1), ..held });
+                self.delayed.put_back(DelayedMessage { due: self.turn.now.after_secs(1), ..held });
             } else {
-                self.release(held);
+                self.publish_due(held);
             }
         }
     }
@@ -69,14 +74,14 @@ impl Shard {
     /// Whether a due message could miss the sessions of a store that is offline, or will be after the pause.
     fn must_wait_for_cluster(&self, message: &Message) -> bool {
         message.qos != Qos::AtMostOnce
-            && (self.turn.service == Service::Paused || self.cluster_trouble(message.topic()).is_some())
+            && (self.turn.service == Service::Paused || self.cluster_refusal(message.topic()).is_some())
     }
 
-    pub(super) fn release(&mut self, held: DelayedMessage) {
-        let DelayedMessage { at, number, message, client_id, identity, is_allowed } = held;
-        let needs_check = !is_allowed && !matches!(&*client_id, OPERATOR | RULE);
+    pub(super) fn publish_due(&mut self, held: DelayedMessage) {
+        let DelayedMessage { due: at, number, message, client_id, identity, is_allowed } = held;
+        let needs_check = !is_allowed && !matches!(&*client_id, OPERATOR | RULE_CLIENT_ID);
         if needs_check && self.authorizer.must_await_permission(&client_id, &identity, &message, true) {
-            let publication = Publication { kind: Kind::Delayed { number }, message, identity, since: at };
+            let publication = PendingPublish { kind: PendingKind::Delayed { number }, message, identity, since: at };
             return self.await_permission(&client_id, publication);
         }
         self.delayed.release(message.heap_size());
@@ -89,58 +94,58 @@ impl Shard {
     pub(super) fn publish_once(&mut self, id: MessageId, client_id: &str, identity: &Identity, message: Message) {
         // Another node may have considered this one dead and published the message.
         let is_only_here = self.turn.service.is_replicated() && is_delayed(message.id);
-        if is_sent_once(message.id) && !is_only_here && !self.shared.elsewhere.is_first_copy(message.id) {
+        if is_sent_once(message.id) && !is_only_here && !self.shared.cluster.is_first_copy(message.id) {
             return self.forget_delayed(id);
         }
         let (qos, size, is_will) = (message.qos, message.heap_size(), is_will(id));
         // If the will's client connects to another node, that node waits until the will is delivered.
-        let is_awaited = self.shared.store.is_some() || (is_will && !self.shared.elsewhere.is_alone());
+        let is_awaited = self.shared.store.is_some() || (is_will && !self.shared.cluster.is_alone());
         let is_awaited = is_awaited && !self.is_stopping;
         let ticket = |shard: &mut Self, remaining| {
-            let waiting = Waiting::Released { id, size, remaining, worst: Outcome::Done };
-            is_awaited.then(|| shard.turn.wait(shard.worker, waiting))
+            let waiting = Waiting::Detached { id, size, remaining, worst: Outcome::Done };
+            is_awaited.then(|| shard.turn.add_waiter(shard.worker, waiting))
         };
-        let routed = self.publish_late(client_id, identity, message, ticket);
+        let routed = self.publish_detached(client_id, identity, message, ticket);
         // If all receivers are local, the QoS 2 transaction reaches the store before this worker's next changes. So the
         // stored copy can be removed now.
         let is_kept_first = match routed.is_in_outbox {
             true => !is_will,
-            false => routed.is_all_here && qos == Qos::ExactlyOnce && !(is_will && self.turn.service.is_replicated()),
+            false => routed.is_all_local && qos == Qos::ExactlyOnce && !(is_will && self.turn.service.is_replicated()),
         };
         match routed.ticket {
             Some(_) if !is_kept_first => {
                 if is_will {
-                    self.wills.sent(id, client_id);
+                    self.wills.record_sent(id, client_id);
                 }
                 self.delayed.charge(size);
                 return;
             }
-            Some(ticket) => drop(self.turn.give_up(ticket)),
+            Some(ticket) => drop(self.turn.cancel_wait(ticket)),
             None => {}
         }
         self.forget_delayed(id);
     }
 
-    pub(super) fn released(&mut self, id: MessageId, size: usize) {
+    pub(super) fn finish_publish_once(&mut self, id: MessageId, size: usize) {
         self.delayed.release(size);
         // A fenced node abandons its waits. The other node then sends the will to the receivers that lack it.
         let service = self.shared.forward.service();
         let is_over = service.is_replicated() && service != Service::Refusing;
         if let Some(client_id) = self.wills.client_of(id).filter(|_| is_over) {
-            self.shared.elsewhere.withdraw(client_id, brokerd_base::registry::Epoch(id.sequence));
+            self.shared.cluster.withdraw(client_id, brokerd_base::registry::Epoch(id.sequence));
         }
         self.forget_delayed(id);
     }
 
     pub(super) fn forget_delayed(&mut self, id: MessageId) {
         self.delayed.forget_restored(id);
-        if let Some((client_id, epoch)) = self.wills.over(id) {
-            self.shared.elsewhere.release(&client_id, epoch);
+        if let Some((client_id, epoch)) = self.wills.record_delivered(id) {
+            self.shared.cluster.release(&client_id, epoch);
         }
         // A commit would fail, and close the connections of clean sessions that wait for it.
         let is_refused = is_will(id) && self.turn.service == Service::Refusing;
         if self.shared.store.is_some() && !is_refused {
-            self.note(Op::DropDelayed(id));
+            self.push_op(Op::DropDelayed(id));
         }
     }
 
@@ -162,7 +167,7 @@ impl Shard {
 
     pub(super) fn age_delayed(&mut self, millis: u64) {
         self.begin_turn();
-        self.delayed.age(millis, |DelayedMessage { at, message, client_id, identity, .. }| {
+        self.delayed.age(millis, |DelayedMessage { due: at, message, client_id, identity, .. }| {
             let put = |_| records::put_delayed(message, *at, client_id, identity, self.shared.clock());
             self.journal.ops.extend(self.shared.store.as_ref().map(put));
         });

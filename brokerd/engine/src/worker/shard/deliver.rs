@@ -8,16 +8,16 @@ use brokerd_base::registry::{is_from_outbox, is_will};
 use brokerd_base::router;
 use brokerd_base::router::{Matches, OnDelivered, Subscriber, publisher_key};
 use brokerd_base::time::{wall_millis, wall_nanos};
-use brokerd_base::trace::Way;
+use brokerd_base::trace::MessageTrace;
 use mqtt::message::SharedMessage;
 use mqtt::session::{Delivery, Session};
 use mqtt::{Message, MessageId, Receipt};
 
 use crate::worker::journal::transaction::Transaction;
 use crate::worker::mailbox::command::Command;
-use crate::worker::parts::tracer::deliveries::Before;
+use crate::worker::parts::tracer::deliveries::BeforeDelivery;
 use crate::worker::sessions::table::SessionHandle;
-use crate::worker::settings::own_queues::NEEDS_RECEIPT;
+use crate::worker::settings::custom_queues::NEEDS_RECEIPT;
 use crate::worker::shard::Shard;
 
 pub(crate) const REPLAY_PAGE_SIZE: usize = 64;
@@ -25,31 +25,31 @@ pub(crate) const REPLAY_PAGE_SIZE: usize = 64;
 const MAX_REPLAY_PAGES: usize = 8;
 
 pub(crate) enum ReplayProgress {
-    All,
+    Done,
     /// Sent a full page, or as many messages as fitted.
-    Some,
+    More,
     /// Found less than a page, because few topics match. Other clients get their turn first.
-    Sought,
+    Sparse,
 }
 
 impl Shard {
-    pub(super) fn delivered(
+    pub(super) fn handle_deliveries(
         &mut self,
         batch: Vec<router::Delivery>,
         done: Option<Arc<OnDelivered>>,
         transaction: Option<Arc<Transaction>>,
     ) {
-        let mark = self.journal.mark();
+        let mark = self.journal.position();
         self.out.overflows = false;
-        self.hear(&batch);
+        self.advance_watermarks(&batch);
         for delivery in batch {
             match &delivery.shared {
                 None if !self.presence.admits(delivery.message.id, &self.counters) => {}
                 None => {
-                    let own = self.own_among(&delivery.subscribers, delivery.publisher);
-                    self.deliver_here(&delivery.message, &delivery.subscribers, own, true);
+                    let own = self.find_publisher(&delivery.subscribers, delivery.publisher);
+                    self.deliver_local(&delivery.message, &delivery.subscribers, own, true);
                     if !is_will(delivery.message.id) {
-                        self.backpressure.hold_for(&delivery.subscribers, done.as_ref());
+                        self.backpressure.hold_receipt(&delivery.subscribers, done.as_ref());
                     }
                 }
                 Some(shared) => {
@@ -68,11 +68,11 @@ impl Shard {
             self.journal.join(transaction, self.worker, mark);
             self.flush_soon();
         }
-        self.receipt(done);
+        self.confirm_after_commit(done);
     }
 
     /// The publisher's own session, if it has moved here and uses No Local.
-    pub(super) fn own_among(&self, subscribers: &[Subscriber], publisher: u64) -> Option<u32> {
+    pub(super) fn find_publisher(&self, subscribers: &[Subscriber], publisher: u64) -> Option<u32> {
         let is_own = |one: &&Subscriber| {
             let entry = self.sessions.at(one.session);
             one.flags & Subscriber::NO_LOCAL != 0
@@ -83,7 +83,7 @@ impl Shard {
 
     /// Delivers to sessions of this worker. `subscribers` is sorted by session if a session can appear twice. `check`
     /// looks up each subscription again, because it may have ended while the delivery was on its way.
-    pub(super) fn deliver_here(
+    pub(super) fn deliver_local(
         &mut self,
         message: &SharedMessage,
         subscribers: &[Subscriber],
@@ -91,14 +91,20 @@ impl Shard {
         check: bool,
     ) {
         if let Some(span) = self.tracer.span_of(message) {
-            let deliver = |shard: &mut Self| shard.deliver_to(message, subscribers, from, check);
+            let deliver = |shard: &mut Self| shard.deliver_to_sessions(message, subscribers, from, check);
             return self.deliver_in_span(span, message, subscribers.len(), deliver);
         }
-        self.deliver_to(message, subscribers, from, check);
+        self.deliver_to_sessions(message, subscribers, from, check);
     }
 
     #[inline]
-    fn deliver_to(&mut self, message: &SharedMessage, subscribers: &[Subscriber], from: Option<u32>, check: bool) {
+    fn deliver_to_sessions(
+        &mut self,
+        message: &SharedMessage,
+        subscribers: &[Subscriber],
+        from: Option<u32>,
+        check: bool,
+    ) {
         if self.tracer.is_on() {
             return self.deliver_traced(message, subscribers, from, check);
         }
@@ -124,11 +130,11 @@ impl Shard {
             let Some(entry) = self.sessions.at(slot) else {
                 continue;
             };
-            if !merge(&mut delivery, of_session, from == Some(slot), check.then_some(&entry.session)) {
+            if !merge_subscriptions(&mut delivery, of_session, from == Some(slot), check.then_some(&entry.session)) {
                 self.counters.add(Metric::DeliveryDroppedNoLocal, u64::from(from == Some(slot)));
                 continue;
             }
-            if !self.arrivals.is_empty() && self.arrivals.withholds(entry.handle(slot), &delivery, from, &self.counters)
+            if !self.arrivals.is_empty() && self.arrivals.intercept(entry.handle(slot), &delivery, from, &self.counters)
             {
                 continue;
             }
@@ -142,7 +148,7 @@ impl Shard {
             return self.deliver_untraced(message, subscribers, from, check);
         };
         for of_session in subscribers.chunk_by(|a, b| a.session == b.session) {
-            let before = Before::of(&self.sessions, of_session[0].session, self.out.tally);
+            let before = BeforeDelivery::new(&self.sessions, of_session[0].session, self.out.tally);
             self.deliver_untraced(message, of_session, from, check);
             self.tracer.delivered(&self.sessions, of_session, (&before, &self.out.tally), message, &mut outcomes);
         }
@@ -153,20 +159,20 @@ impl Shard {
     pub(super) fn refill(&mut self, slot: u32) {
         self.step(slot, |session, limits, now, out| session.pump(limits, now, out));
         for _ in 0..MAX_REPLAY_PAGES {
-            if !self.has_room(slot) {
+            if !self.can_send_now(slot) {
                 return;
             }
             match self.replay_page(slot) {
-                ReplayProgress::All => return,
-                ReplayProgress::Some => {}
-                ReplayProgress::Sought => break,
+                ReplayProgress::Done => return,
+                ReplayProgress::More => {}
+                ReplayProgress::Sparse => break,
             }
         }
-        self.note_dirty(slot);
+        self.mark_dirty(slot);
     }
 
     /// Whether the write buffer and the queue would let a message be sent at once.
-    pub(super) fn has_room(&self, slot: u32) -> bool {
+    pub(super) fn can_send_now(&self, slot: u32) -> bool {
         let room = self.shared.settings.session.write_buffer;
         self.sessions.at(slot).is_some_and(|entry| {
             entry.conn.as_ref().is_some_and(|conn| conn.wire.len() < room && conn.large.is_none())
@@ -178,25 +184,25 @@ impl Shard {
     /// because the queue may be shorter than a page.
     fn replay_page(&mut self, slot: u32) -> ReplayProgress {
         let Some(entry) = self.sessions.at(slot) else {
-            return ReplayProgress::All;
+            return ReplayProgress::Done;
         };
         let Some((serial, replay)) = entry.replays.first() else {
-            return ReplayProgress::All;
+            return ReplayProgress::Done;
         };
         // The subscription may have been replaced or revoked since the replay began.
         let Some(granted) = entry.session.subscription(serial).cloned() else {
             self.forget_replay(slot, serial);
-            return ReplayProgress::Some;
+            return ReplayProgress::More;
         };
         let (now, needs_receipts) = (self.turn.now, entry.is_bridge() && granted.id != 0);
         let page = self.shared.retained_for(granted.plain()).matching(
             granted.plain(),
             replay.after.as_deref(),
-            replay.page,
+            replay.page_size,
             now,
         );
         let (mut after, mut sent, count) = (page.next, 0, page.messages.len());
-        let is_sparse = after.is_some() && count < replay.page;
+        let is_sparse = after.is_some() && count < replay.page_size;
         for message in page.messages {
             let qos = message.qos.min(granted.options.qos);
             let subscription_ids = if granted.id == 0 { Box::default() } else { Box::from([granted.id]) };
@@ -207,7 +213,7 @@ impl Shard {
             }
             self.step(slot, |session, limits, now, out| session.deliver(&delivery, limits, now, out));
             sent += 1;
-            if sent < count && !self.has_room(slot) {
+            if sent < count && !self.can_send_now(slot) {
                 after = Some(message.topic().to_owned());
                 break;
             }
@@ -216,12 +222,12 @@ impl Shard {
             let is_cut = sent < count;
             match (after, entry.replays.get_mut(serial)) {
                 (Some(after), Some(replay)) => {
-                    (replay.after, replay.page) = (Some(after), if is_cut { sent } else { REPLAY_PAGE_SIZE });
+                    (replay.after, replay.page_size) = (Some(after), if is_cut { sent } else { REPLAY_PAGE_SIZE });
                 }
                 _ => self.forget_replay(slot, serial),
             }
         }
-        if is_sparse { ReplayProgress::Sought } else { ReplayProgress::Some }
+        if is_sparse { ReplayProgress::Sparse } else { ReplayProgress::More }
     }
 
     fn forget_replay(&mut self, slot: u32, serial: u32) {
@@ -230,16 +236,16 @@ impl Shard {
         }
     }
 
-    pub(super) fn arrived(&mut self, slot: u32, after: u64, is_collecting: bool) {
+    pub(super) fn begin_arrival(&mut self, slot: u32, after: u64, is_collecting: bool) {
         let Some(entry) = self.sessions.at_mut(slot) else { return };
         let session = entry.handle(slot);
         self.arrivals.begin(session, after, entry.session.serials(), is_collecting);
-        self.later(self.shared.settings.arrival, Command::EndArrival(session));
+        self.schedule(self.shared.settings.dedup_window, Command::EndArrival(session));
     }
 
     pub(super) fn end_arrival(&mut self, session: SessionHandle) {
         if !self.shared.settings.has_replicas && !self.journal.moves.is_store_shared {
-            self.arrivals.absorb(session, &self.shared.forward.unreachable(0));
+            self.arrivals.merge_watermarks(session, &self.shared.forward.unreachable(0));
         }
         self.arrivals.end(session);
     }
@@ -247,12 +253,12 @@ impl Shard {
     /// Starts the duplicate filter for a session that was restored with its node. Other nodes may hold messages for it.
     pub(super) fn start_duplicate_filter(&mut self, slot: u32) {
         let last = self.sessions.at(slot).map(|entry| entry.session.kept().last_seq);
-        self.arrived(slot, last.unwrap_or_default(), false);
+        self.begin_arrival(slot, last.unwrap_or_default(), false);
     }
 
     /// Records how far the messages of other workers have arrived. A node without peers skips this, because no session
     /// can move.
-    pub(super) fn hear(&mut self, batch: &[router::Delivery]) {
+    pub(super) fn advance_watermarks(&mut self, batch: &[router::Delivery]) {
         // The last turn may have begun before the first peer was up.
         if self.turn.up.is_empty()
             && !self.turn.is_logging
@@ -267,13 +273,13 @@ impl Shard {
         let last = |run: &[router::Delivery]| {
             run.iter().filter(|one| one.shared.is_none()).map(|one| one.message.id).max_by_key(|id| id.sequence)
         };
-        runs.filter_map(last).for_each(|id| self.hear_one(id));
+        runs.filter_map(last).for_each(|id| self.advance_watermark(id));
     }
 
-    pub(super) fn hear_one(&mut self, id: MessageId) {
-        self.arrivals.hear(id);
+    pub(super) fn advance_watermark(&mut self, id: MessageId) {
+        self.arrivals.record_received(id);
         if is_from_outbox(id) {
-            self.proofs.advance(id);
+            self.outbox_receipts.advance(id);
         }
     }
 
@@ -289,7 +295,7 @@ impl Shard {
     #[cold]
     pub(super) fn deliver_in_span(
         &mut self,
-        span: Way,
+        span: MessageTrace,
         message: &Message,
         sessions: usize,
         deliver: impl FnOnce(&mut Self),
@@ -301,7 +307,7 @@ impl Shard {
     }
 
     /// The plain subscribers of a topic on this worker, sorted by session.
-    pub(super) fn own_subscribers(&self, topic: &str) -> Vec<Subscriber> {
+    pub(super) fn local_subscribers(&self, topic: &str) -> Vec<Subscriber> {
         let mut matches = Matches::default();
         self.shared.index.matches(topic, &mut matches);
         matches.local.retain(|one| one.worker == self.worker);
@@ -316,7 +322,12 @@ impl Shard {
 // This runs once per delivery. Without forced inlining, the compiler sometimes emits a call, which adds 45 instructions
 // to the 640 per delivery of a fan-out.
 #[inline(always)]
-fn merge(delivery: &mut Delivery, of_session: &[Subscriber], is_own: bool, check: Option<&Session>) -> bool {
+fn merge_subscriptions(
+    delivery: &mut Delivery,
+    of_session: &[Subscriber],
+    is_own: bool,
+    check: Option<&Session>,
+) -> bool {
     let standing = || active_subscriptions(of_session, is_own, check);
     let Some(qos) = standing().map(|subscriber| subscriber.qos).max() else { return false };
     let flags = standing().fold(0, |flags, subscriber| flags | subscriber.flags);

@@ -17,15 +17,15 @@ use crate::worker::mailbox::command::{Command, Task};
 use crate::worker::parts::takeover::TransferResult;
 use crate::worker::parts::takeover::arrivals::gap_marker;
 use crate::worker::parts::takeover::claims::holder_of;
-use crate::worker::sessions::entry::{Entry, Stay};
+use crate::worker::sessions::entry::{Entry, MoveState};
 use crate::worker::sessions::table::SessionHandle;
 use crate::worker::shard::Shard;
 use crate::worker::workers::POLL_INTERVAL;
 
 /// With a shared store: how long a departed session stays if its new owner does not confirm it.
-const MAX_DEPARTURE: Duration = Duration::from_secs(10);
+const SHARED_DEPARTURE_TIMEOUT: Duration = Duration::from_secs(10);
 /// Microseconds after which no CONNECT waits for the previous node any more.
-const LATE: u64 = 1_000_000;
+const LATE_LOSS_MICROS: u64 = 1_000_000;
 /// How long a session stays after it moved, and how long its new owner may take to request it.
 pub(crate) const DEPARTURE_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long a session stays after the last request of an unfinished transfer. Its client was refused and tries again.
@@ -37,7 +37,7 @@ pub(crate) const PAGE_MESSAGES: usize = 1_024;
 pub(crate) const PAGE_BYTES: usize = MovingPage::BYTES;
 
 /// A page whose message bodies may still have to be read from the store.
-pub(crate) struct Draft {
+pub(crate) struct DraftPage {
     pub(crate) page: MovingPage,
     pub(crate) sid: Option<Sid>,
     pub(crate) messages: Vec<Moving>,
@@ -53,11 +53,11 @@ pub(crate) struct Draft {
 impl Shard {
     /// Handles the notification that another node owns the client id. `done` is dropped when all receivers have the
     /// will of the old connection. If the session moves, `done` also waits until the store has all its changes.
-    pub(crate) fn superseded(&mut self, client_id: &str, loss: Loss, done: oneshot::Sender<()>) {
+    pub(crate) fn handle_superseded(&mut self, client_id: &str, loss: Loss, done: oneshot::Sender<()>) {
         let done = Arc::new(done);
         self.begin_turn();
         self.takeovers.take_unfinished(client_id); // another node finds the session now
-        let is_late = self.is_late(loss);
+        let is_late = self.is_late_loss(loss);
         self.decide_will(client_id, !is_late);
         // With replicas, a client gets its stored session only from this node. So it has sent no newer messages yet.
         let may_stay = self.turn.service.is_replicated() && !loss.is_clean;
@@ -65,24 +65,24 @@ impl Shard {
         if is_late && let Some(slot) = self.sessions.find(client_id).filter(|slot| !(may_stay && is_stored(*slot))) {
             self.delete_will(slot);
         }
-        self.let_go_to(client_id, loss, &done);
+        self.release_session(client_id, loss, &done);
         self.outdate_pending_wills(client_id);
-        self.wills.hold(client_id, &done);
+        self.wills.add_waiter(client_id, &done);
     }
 
     /// Whether the client connected to another node long ago. Its will would then arrive after its newer messages.
     /// Clocks may differ, so the age alone is not enough. In addition, no node must be waiting for this node, or this
     /// node must have been out of contact.
-    fn is_late(&self, loss: Loss) -> bool {
-        let age = self.shared.hybrid.now().saturating_sub(loss.epoch.0);
-        age > LATE && (!loss.is_awaited || self.shared.forward.may_have_been_away())
+    fn is_late_loss(&self, loss: Loss) -> bool {
+        let age = self.shared.hybrid_clock.now().saturating_sub(loss.epoch.0);
+        age > LATE_LOSS_MICROS && (!loss.is_awaited || self.shared.forward.may_have_been_away())
     }
 
-    fn let_go_to(&mut self, client_id: &str, loss: Loss, done: &Arc<oneshot::Sender<()>>) {
-        self.takeovers.note_loss(client_id, loss);
+    fn release_session(&mut self, client_id: &str, loss: Loss, done: &Arc<oneshot::Sender<()>>) {
+        self.takeovers.record_loss(client_id, loss);
         let Some(slot) = self.sessions.find(client_id) else { return };
         let Some(entry) = self.sessions.at(slot).filter(|entry| entry.epoch < loss.epoch) else { return };
-        if entry.stay == Stay::Incomplete {
+        if entry.move_state == MoveState::Incomplete {
             return; // its move is aborted
         }
         let (session, is_stored) = (entry.handle(slot), entry.sid().is_some());
@@ -99,13 +99,13 @@ impl Shard {
             if is_store_shared {
                 self.flush_departed(session, done.clone(), self.turn.now);
             }
-        } else if is_kept && self.takeovers.is_told(client_id) {
+        } else if is_kept && self.takeovers.is_confirmed(client_id) {
             self.drop_moved(slot); // its new node ends it
         } else if self.sessions.get(session).is_some() {
-            self.end(slot, Metric::SessionDiscarded);
+            self.end_session(slot, Metric::SessionDiscarded);
             if self.turn.service.is_replicated() && is_stored {
                 self.submit(); // the session must not return with a failover
-                self.journal.moves.flushes.push_back((self.journal.last(), done.clone()));
+                self.journal.moves.flush_waiters.push_back((self.journal.last(), done.clone()));
             }
         }
     }
@@ -116,12 +116,12 @@ impl Shard {
         self.begin_turn();
         let is_owed = self.sessions.get(session).is_some_and(|entry| entry.session.owed() > 0);
         if is_owed && self.turn.now.since(since) < ROUTING_TIMEOUT {
-            return self.later(POLL_INTERVAL, Command::FlushDeparted(session, done, since));
+            return self.schedule(POLL_INTERVAL, Command::FlushDeparted(session, done, since));
         }
         self.submit();
         let last = self.journal.last();
         if !self.journal.has_answered(last) {
-            self.journal.moves.flushes.push_back((last, done));
+            self.journal.moves.flush_waiters.push_back((last, done));
         }
     }
 
@@ -129,7 +129,7 @@ impl Shard {
     pub(super) fn depart(&mut self, slot: u32) {
         let is_store_shared = self.journal.moves.is_store_shared;
         if is_store_shared {
-            self.remove_passing(slot);
+            self.remove_reassigned(slot);
         }
         self.submit();
         let Some(entry) = self.sessions.at_mut(slot).filter(|entry| !entry.is_departing) else { return };
@@ -142,8 +142,8 @@ impl Shard {
         }
         entry.session.unload();
         self.delete_will(slot); // its new owner has it
-        self.members_away(slot);
-        self.later(MAX_DEPARTURE, Command::DropDeparted(session));
+        self.set_member_offline(slot);
+        self.schedule(SHARED_DEPARTURE_TIMEOUT, Command::DropDeparted(session));
     }
 
     pub(super) fn drop_departed(&mut self, session: SessionHandle) {
@@ -159,19 +159,19 @@ impl Shard {
     pub(super) fn drop_moved(&mut self, slot: u32) {
         self.begin_turn();
         if !self.journal.moves.is_store_shared {
-            self.forget(slot);
+            self.unstore_session(slot);
             self.delete_will(slot); // its new owner has it
             self.takeovers.end_departure(&self.sessions.client_id(slot));
         }
         self.log().session_state(slot, "deleted a session that has moved");
-        let Some((client_id, epoch)) = self.take_away(slot) else { return };
+        let Some((client_id, epoch)) = self.evict_session(slot) else { return };
         self.counters.inc(Metric::SessionMoved);
         // If the registrar did not learn of the new owner, it still lists this node.
-        self.shared.elsewhere.release(&client_id, epoch);
+        self.shared.cluster.release(&client_id, epoch);
     }
 
     /// Removes an offline session from this worker. The store and other nodes are not notified.
-    pub(super) fn take_away(&mut self, slot: u32) -> Option<(Arc<str>, Epoch)> {
+    pub(super) fn evict_session(&mut self, slot: u32) -> Option<(Arc<str>, Epoch)> {
         let entry = self.sessions.at_mut(slot)?;
         let (client_id, session, epoch) = (entry.session.client_id().clone(), entry.handle(slot), entry.epoch);
         entry.session.keep(false);
@@ -188,29 +188,30 @@ impl Shard {
     /// Keeps a session that was about to leave, unless it was live elsewhere and has ended there. Returns whether there
     /// was one.
     pub(crate) fn keep_departing_session(&mut self, client_id: &str, outcome: TransferResult) -> bool {
-        let is_told = self.takeovers.is_told(client_id);
-        let Some(slot) = self.sessions.find(client_id).filter(|_| !is_told || outcome == TransferResult::Late) else {
+        let is_told = self.takeovers.is_confirmed(client_id);
+        let Some(slot) = self.sessions.find(client_id).filter(|_| !is_told || outcome == TransferResult::NoResponse)
+        else {
             return false;
         };
-        self.stay(slot)
+        self.cancel_departure(slot)
     }
 
     /// Ends the departure of a session. Returns whether there was one.
-    pub(super) fn stay(&mut self, slot: u32) -> bool {
+    pub(super) fn cancel_departure(&mut self, slot: u32) -> bool {
         let Some(entry) = self.sessions.at_mut(slot).filter(|entry| entry.is_departing) else { return false };
         entry.is_departing = false;
         if entry.sid().is_none() {
             entry.session.unnumber();
         }
         let client_id = self.sessions.client_id(slot);
-        if self.takeovers.is_told(&client_id) {
+        if self.takeovers.is_confirmed(&client_id) {
             for granted in self.groups_of(slot) {
-                self.index(slot, &granted);
+                self.add_to_index(slot, &granted);
             }
-            self.members_away(slot);
+            self.set_member_offline(slot);
         }
         self.takeovers.end_departure(&client_id);
-        self.arm(slot);
+        self.arm_timer(slot);
         true
     }
 
@@ -227,7 +228,7 @@ impl Shard {
     }
 
     /// Deletes the outdated copy of a session that continued on another node and has ended.
-    pub(crate) fn drop_copy(&mut self, client_id: &str) {
+    pub(crate) fn drop_departing(&mut self, client_id: &str) {
         let Some(slot) = self.sessions.find(client_id) else { return };
         if self.sessions.at(slot).is_some_and(|entry| entry.is_departing) {
             self.drop_moved(slot);
@@ -235,7 +236,7 @@ impl Shard {
     }
 
     /// Deletes a transferred session once the store has answered for all its messages. True if it is gone.
-    pub(crate) fn has_gone(&mut self, client_id: &str, epoch: Epoch, last: &mut Option<u64>) -> bool {
+    pub(crate) fn try_finish_departure(&mut self, client_id: &str, epoch: Epoch, last: &mut Option<u64>) -> bool {
         let is_store_shared = self.journal.moves.is_store_shared;
         if is_store_shared && self.takeovers.has_earlier(client_id, epoch) {
             return false; // an earlier CONNECT is about to give up
@@ -259,9 +260,9 @@ impl Shard {
         is_over
     }
 
-    pub(crate) fn draft(&mut self, fetch: &Fetch) -> Result<Draft, Fetched> {
+    pub(crate) fn draft_page(&mut self, fetch: &Fetch) -> Result<DraftPage, Fetched> {
         self.begin_turn();
-        if self.takeovers.is_busy(&fetch.client_id, fetch.epoch) || self.lacks_late(&fetch.client_id) {
+        if self.takeovers.is_busy(&fetch.client_id, fetch.epoch) || self.awaits_late_messages(&fetch.client_id) {
             return Err(Fetched::Busy); // it is still arriving here, and can move on afterwards
         }
         self.takeovers.supersede(&fetch.client_id, fetch.epoch);
@@ -269,7 +270,7 @@ impl Shard {
             let entry = self.sessions.by_id(&fetch.client_id);
             // "Not here" would count as proof that there is no session.
             if !self.turn.service.is_serving()
-                || entry.is_some_and(|entry| entry.stay != Stay::Settled || entry.epoch >= fetch.epoch)
+                || entry.is_some_and(|entry| entry.move_state != MoveState::Settled || entry.epoch >= fetch.epoch)
             {
                 return Err(Fetched::Busy);
             }
@@ -287,15 +288,15 @@ impl Shard {
         }
         if is_connected {
             self.counters.inc(Metric::SessionTakenover);
-            self.say_and_drop(slot, ReasonCode::SessionTakenOver);
-        } else if self.wakeup.has_begun {
-            self.session_due(slot); // it may have expired before its timer has run
+            self.disconnect(slot, ReasonCode::SessionTakenOver);
+        } else if self.wakeup.timers_started {
+            self.handle_timeout(slot); // it may have expired before its timer has run
         }
         if self.sessions.get(session).is_none() {
             return Err(Fetched::NotHere); // it has ended
         }
         self.depart(slot);
-        let waited = self.takeovers.asked(fetch, self.turn.now);
+        let waited = self.takeovers.record_fetch(fetch, self.turn.now);
         if fetch.is_drained {
             self.leave_groups(slot); // this is the last fetch, and every node knows the member on its new node
         }
@@ -319,7 +320,7 @@ impl Shard {
         };
         let is_member = entry.session.shared_subscriptions().next().is_some();
         let needs_commit = is_member && self.turn.service.is_replicated() && fetch.after != Fetch::NO_MESSAGE;
-        Ok(Draft { page, sid: entry.sid(), messages, has_more, needs_commit, is_stored: false, clock })
+        Ok(DraftPage { page, sid: entry.sid(), messages, has_more, needs_commit, is_stored: false, clock })
     }
 
     /// Adds the session without its messages. The record may span several pages, because clients may have many
@@ -328,10 +329,10 @@ impl Shard {
         let Some(entry) = self.sessions.at(slot) else { return };
         let write = || {
             let mut record = Vec::new();
-            store::encode_session(&records::record(entry, clock), &mut record);
+            store::encode_session(&records::to_record(entry, clock), &mut record);
             record.into()
         };
-        let record = self.takeovers.record(&fetch.client_id, fetch.offset, write);
+        let record = self.takeovers.encoded_record(&fetch.client_id, fetch.offset, write);
         page.record = record.slice(..record.len().min(PAGE_BYTES));
         page.record_missing = record.len() - page.record.len();
         if page.record_missing == 0 {
@@ -343,42 +344,42 @@ impl Shard {
     }
 
     fn await_fetches(&mut self, session: SessionHandle) {
-        self.members_away(session.slot);
+        self.set_member_offline(session.slot);
         let (client_id, now) = (self.sessions.client_id(session.slot), self.turn.now);
         if let Some(entry) = self.sessions.get_mut(session).filter(|entry| entry.sid().is_none()) {
             entry.session.number();
         }
-        self.takeovers.leaves(&client_id, now);
-        self.later(DEPARTURE_TIMEOUT, Command::CheckDeparture(session));
+        self.takeovers.begin_departure(&client_id, now);
+        self.schedule(DEPARTURE_TIMEOUT, Command::CheckDeparture(session));
     }
 
     pub(super) fn check_departure(&mut self, session: SessionHandle) {
         self.begin_turn();
         let Some(entry) = self.sessions.get(session).filter(|entry| entry.is_departing) else { return };
         let client_id = entry.session.client_id();
-        let timeout = if self.takeovers.is_told(client_id) { DEPARTURE_TIMEOUT } else { UNFINISHED_TIMEOUT };
-        match self.takeovers.silence(client_id, self.turn.now) {
-            Some(silence) if silence < timeout => self.later(timeout - silence, Command::CheckDeparture(session)),
+        let timeout = if self.takeovers.is_confirmed(client_id) { DEPARTURE_TIMEOUT } else { UNFINISHED_TIMEOUT };
+        match self.takeovers.idle_time(client_id, self.turn.now) {
+            Some(silence) if silence < timeout => self.schedule(timeout - silence, Command::CheckDeparture(session)),
             _ => self.queue_unclaimed(session),
         }
     }
 
     pub(super) fn queue_unclaimed(&mut self, session: SessionHandle) {
         if self.takeovers.push_unclaimed(session) {
-            self.shared.boxes.of(self.worker).start(Task::SettleUnclaimed);
+            self.shared.mailboxes.get(self.worker).spawn(Task::ResolveUnclaimed);
         }
     }
 
     /// See [`brokerd_base::registry::Owners::has_later`].
-    pub(crate) fn has_later_than(&self, client_id: &str, epoch: Epoch) -> Option<bool> {
+    pub(crate) fn has_later_session(&self, client_id: &str, epoch: Epoch) -> Option<bool> {
         match self.sessions.by_id(client_id) {
-            Some(entry) if entry.epoch > epoch => (entry.stay == Stay::Settled).then_some(true),
+            Some(entry) if entry.epoch > epoch => (entry.move_state == MoveState::Settled).then_some(true),
             _ => Some(false),
         }
     }
 
     /// The claim with which this node takes a departing session back.
-    pub(crate) fn claim_back(&mut self, session: SessionHandle) -> Option<Claim> {
+    pub(crate) fn claim_for_departing(&mut self, session: SessionHandle) -> Option<Claim> {
         let entry = self.sessions.get_mut(session).filter(|entry| entry.is_departing)?;
         Some(Claim {
             client_id: entry.session.client_id().clone(),
@@ -395,11 +396,11 @@ impl Shard {
         self.begin_turn();
         let Some(entry) = self.sessions.get_mut(session).filter(|entry| entry.is_departing) else { return };
         entry.epoch = entry.epoch.max(epoch);
-        self.stay(session.slot);
-        self.save(session.slot);
+        self.cancel_departure(session.slot);
+        self.save_session(session.slot);
     }
 
-    pub(crate) fn abandon(&mut self, session: SessionHandle) {
+    pub(crate) fn drop_unclaimed(&mut self, session: SessionHandle) {
         self.begin_turn();
         let Some(entry) = self.sessions.get_mut(session).filter(|entry| entry.is_departing) else {
             return;
@@ -407,22 +408,24 @@ impl Shard {
         let (in_flight, _, queued, _) = entry.session.depths();
         let lost = (in_flight + queued) as u64;
         let client_id = entry.session.client_id().clone();
-        if self.takeovers.is_told(&client_id) {
+        if self.takeovers.is_confirmed(&client_id) {
             return self.drop_moved(session.slot); // the new owner has the messages, but confirmed that too late
         }
         tracing::warn!(client = &*client_id, lost, "deleted a session that another node owns and did not request");
         self.counters.add(Metric::DeliveryDropped, lost);
         self.counters.add(Metric::DroppedSuperseded, lost);
-        self.end(session.slot, Metric::SessionTerminated);
+        self.end_session(session.slot, Metric::SessionTerminated);
     }
 
     /// Whether another node has claimed a session without fetching it. The session would end with this node.
-    pub(crate) fn is_only_claimed(&self, entry: &Entry) -> bool {
-        entry.is_departing && !self.turn.service.is_replicated() && !self.takeovers.is_told(entry.session.client_id())
+    pub(crate) fn is_unfetched(&self, entry: &Entry) -> bool {
+        entry.is_departing
+            && !self.turn.service.is_replicated()
+            && !self.takeovers.is_confirmed(entry.session.client_id())
     }
 
     /// Handles the sessions that are still here after their offer. This node takes them back if no other node has them.
-    pub(crate) fn conclude_offer(&mut self, sessions: Vec<(Owned, Moved)>) {
+    pub(crate) fn finish_offer(&mut self, sessions: Vec<(Owned, Moved)>) {
         for (Owned { client_id, epoch, .. }, moved) in sessions {
             let Some(slot) = self.sessions.find(&client_id) else { continue };
             let entry = self.sessions.at(slot).filter(|entry| entry.epoch == epoch && entry.conn.is_none());
@@ -443,7 +446,7 @@ impl Shard {
             return Deletion::Refused;
         }
         self.delete_will(slot); // its new owner has it
-        self.discard(slot);
+        self.discard_copy(slot);
         self.counters.inc(Metric::SessionMoved);
         Deletion::Deleted
     }

@@ -10,7 +10,7 @@ use mqtt::Time;
 use crate::transport::Sockets;
 use crate::worker::mailbox::Mail;
 use crate::worker::mailbox::command::Command;
-use crate::worker::parts::indexing::{Late, MAX_CHANGES_PER_CLIENT, MAX_CHANGES_PER_TURN};
+use crate::worker::parts::indexing::{MAX_CHANGES_PER_CLIENT, MAX_CHANGES_PER_TURN, PostponedWork};
 use crate::worker::sessions::entry::NEVER;
 use crate::worker::shard::Shard;
 
@@ -23,59 +23,62 @@ const MIN_SHRINK_SLOTS: usize = 1024;
 
 impl Shard {
     /// Runs one round. Returns how long the worker may sleep.
-    pub(crate) fn go_round(&mut self, sockets: &Sockets) -> Duration {
-        self.close_all_after_pause();
+    pub(crate) fn run_once(&mut self, sockets: &Sockets) -> Duration {
+        self.close_if_suspended();
         for (slot, ready) in sockets.ready() {
-            self.socket_is_ready(slot, ready);
+            self.handle_socket_event(slot, ready);
         }
-        self.read_again();
-        if self.first_due().is_some_and(|first| first <= self.turn.now) {
-            self.run_due();
+        self.read_scheduled();
+        if self.next_timeout().is_some_and(|first| first <= self.turn.now) {
+            self.run_timers();
         }
         if self.wakeup.sweep.0 <= self.turn.now {
             self.sweep();
             self.review_routinely();
         }
         self.end_turn();
-        if self.has_more() {
+        if self.has_more_work() {
             return Duration::ZERO;
         }
         let sweep = self.wakeup.sweep.0;
-        self.wakeup.until = self.first_due().map_or(sweep, |first| first.min(sweep));
+        self.wakeup.sleep_until = self.next_timeout().map_or(sweep, |first| first.min(sweep));
         if let Some(due) = self.journal.delay.wakeup(self.turn.now, self.shared.settings.write_delay) {
-            self.wakeup.until = self.wakeup.until.min(due);
+            self.wakeup.sleep_until = self.wakeup.sleep_until.min(due);
         }
-        Duration::from_millis(self.wakeup.until.since(self.turn.now))
+        Duration::from_millis(self.wakeup.sleep_until.since(self.turn.now))
     }
 
     /// Whether the worker must wake up after another thread has worked on its state.
-    fn is_to_wake(&self) -> bool {
-        let is_early = |due: Option<Time>| due.is_some_and(|due| due < self.wakeup.until);
-        self.has_more()
-            || !self.intake.parted.is_empty()
-            || is_early(self.first_due())
+    fn needs_wakeup(&self) -> bool {
+        let is_early = |due: Option<Time>| due.is_some_and(|due| due < self.wakeup.sleep_until);
+        self.has_more_work()
+            || !self.intake.closed.is_empty()
+            || is_early(self.next_timeout())
             || is_early(self.journal.delay.due())
     }
 
-    fn has_more(&self) -> bool {
+    fn has_more_work(&self) -> bool {
         // Any traffic hides a missing flush request. Only an idle worker would show it, by never responding.
-        debug_assert!(self.turn.steps > 0 || !self.needs_flush(), "output waits, but nobody has asked for a flush");
-        self.turn.steps > 0 || self.indexing.is_behind() || !self.intake.again.is_empty()
+        debug_assert!(
+            self.turn.flush_requests > 0 || !self.needs_flush(),
+            "output waits, but nobody has asked for a flush"
+        );
+        self.turn.flush_requests > 0 || self.indexing.is_behind() || !self.intake.read_queue.is_empty()
     }
 
     /// Sends the output of the turn, then continues postponed index changes.
     pub(super) fn end_turn(&mut self) {
         self.watch_members();
         if !self.journal.delay.is_empty() {
-            self.release_batches();
+            self.release_due_batches();
         }
-        if self.turn.steps > 0 || self.indexing.is_behind() {
+        if self.turn.flush_requests > 0 || self.indexing.is_behind() {
             self.flush();
             self.index_postponed();
         }
         // Stop the timing of a turn without output. Otherwise it would include the sleep.
-        self.turn.watch.forget();
-        for answer in self.turn.answers.drain(..) {
+        self.turn.stopwatch.cancel();
+        for answer in self.turn.callbacks.drain(..) {
             answer();
         }
     }
@@ -84,47 +87,47 @@ impl Shard {
     fn index_postponed(&mut self) {
         let mut left = MAX_CHANGES_PER_TURN;
         while left > 0
-            && let Some(late) = self.indexing.waiting.pop_front()
+            && let Some(late) = self.indexing.postponed.pop_front()
         {
             let most = left.min(MAX_CHANGES_PER_CLIENT);
             let (session, done) = match late {
-                Late::Live(making) => (Some(making.session), self.make_some_live(*making, most)),
-                Late::Ending(ending) => (Some(ending.session), self.unsubscribe_some(ending, most)),
-                Late::Gone(slot, gone) => (None, self.take_out(slot, gone, most)),
-                Late::Deferred(session) => (Some(session), left),
+                PostponedWork::Subscribe(making) => (Some(making.session), self.activate_some(*making, most)),
+                PostponedWork::Unsubscribe(ending) => (Some(ending.session), self.unsubscribe_some(ending, most)),
+                PostponedWork::Unindex(slot, gone) => (None, self.unindex_some(slot, gone, most)),
+                PostponedWork::Deferred(session) => (Some(session), left),
             };
             left -= done;
             if let Some(session) = session.filter(|session| !self.indexing.is_busy_with(*session)) {
-                self.read_on(session);
+                self.handle_buffered(session);
             }
         }
     }
 
-    fn first_due(&self) -> Option<Time> {
+    fn next_timeout(&self) -> Option<Time> {
         if !self.wakeup.runs_timers() {
             return None;
         }
-        let others = [self.intake.paced.until.first(), self.backpressure.first_check()];
-        [self.timers.first(), self.delayed.first()].into_iter().chain(others).flatten().min()
+        let others = [self.intake.rate_limits.resume_timers.next_due(), self.backpressure.first_check()];
+        [self.timers.next_due(), self.delayed.next_due()].into_iter().chain(others).flatten().min()
     }
 
-    fn run_due(&mut self) {
+    fn run_timers(&mut self) {
         self.begin_turn();
-        self.release_delayed();
-        self.release_paced();
-        self.give_up_waiting();
+        self.publish_due_delayed();
+        self.resume_rate_limited();
+        self.check_slow_sessions();
         let now = self.turn.now;
         for _ in 0..MAX_CHANGES_PER_TURN {
             let Some((at, session)) = self.timers.pop_due(now) else { break };
             let Some(entry) = self.sessions.get_mut(session) else {
                 continue;
             };
-            if entry.armed != at {
+            if entry.timer_at != at {
                 continue; // superseded by an earlier timer
             }
-            entry.armed = NEVER;
-            self.session_due(session.slot);
-            self.arm(session.slot);
+            entry.timer_at = NEVER;
+            self.handle_timeout(session.slot);
+            self.arm_timer(session.slot);
         }
     }
 
@@ -137,21 +140,21 @@ impl Shard {
     fn sweep_from(&mut self, from: u32, at_once: usize) -> u32 {
         if from == 0 {
             self.limits.queue.slow_qos0 = !self.shared.overload.sheds(Step::WaitingQos0);
-            self.give_back();
+            self.release_memory();
             self.tracer.topic_sampler().expire(self.turn.now);
-            if !std::mem::take(&mut self.is_stirred) {
+            if !std::mem::take(&mut self.needs_sweep) {
                 return 0; // skip the scan if all sessions are idle
             }
         }
         self.refresh_now();
         let (mut slot, mut looked) = (from, 0);
         while looked < at_once {
-            if slot >= self.sessions.places() {
+            if slot >= self.sessions.slot_count() {
                 return 0;
             }
             let queued = self.sessions.at_mut(slot).map_or(0, |entry| {
                 entry.session.rest();
-                self.is_stirred |= !entry.session.is_at_rest();
+                self.needs_sweep |= !entry.session.is_at_rest();
                 entry.session.depths().2
             });
             if queued > 0 {
@@ -163,9 +166,9 @@ impl Shard {
         slot
     }
 
-    pub(super) fn give_back(&mut self) {
+    pub(super) fn release_memory(&mut self) {
         self.buffer_pool.halve();
-        let places = self.sessions.places() as usize;
+        let places = self.sessions.slot_count() as usize;
         if places > MIN_SHRINK_SLOTS && self.sessions.len() < places / 8 {
             self.sessions.shrink_to_fit();
             self.shrink_timers();
@@ -174,25 +177,25 @@ impl Shard {
 
     /// Handles small mail on another thread while the worker sleeps. Returns whether the worker must still wake up.
     pub(crate) fn handle_while_asleep(&mut self, mail: Mail) -> bool {
-        self.handle(mail);
+        self.handle_mail(mail);
         self.end_turn();
-        self.is_to_wake()
+        self.needs_wakeup()
     }
 
-    pub(crate) fn handle(&mut self, mail: Mail) {
+    pub(crate) fn handle_mail(&mut self, mail: Mail) {
         self.refresh_now();
         match mail {
-            Mail::Deliver(batch, done, transaction) => self.delivered(batch, done, transaction),
-            Mail::Joined => self.submit_ready(),
-            Mail::Settled(tickets) => self.settled(tickets),
-            Mail::Kept(kept) => self.kept(kept),
-            Mail::Room => self.room(),
-            Mail::Late => self.late(),
+            Mail::Deliver(batch, done, transaction) => self.handle_deliveries(batch, done, transaction),
+            Mail::TransactionSubmitted => self.submit_ready(),
+            Mail::Settled(tickets) => self.settle_tickets(tickets),
+            Mail::CommitResult(kept) => self.handle_commit(kept),
+            Mail::StoreCapacity => self.handle_store_capacity(),
+            Mail::StoreTimeout => self.handle_store_timeout(),
             Mail::Uncongested => {
                 self.resume_paused();
                 self.route_outbox();
             }
-            Mail::Superseded(client_id, loss, done) => self.superseded(&client_id, loss, done),
+            Mail::Superseded(client_id, loss, done) => self.handle_superseded(&client_id, loss, done),
             Mail::Command(command) => self.execute(*command),
             Mail::Call(call) => call(self),
             Mail::Task(_) | Mail::Shutdown(_) => {} // `start::mail_loop` handles these, because they need the runtime
@@ -201,17 +204,17 @@ impl Shard {
 
     fn execute(&mut self, command: Command) {
         match command {
-            Command::Permissions(purpose, answers) => self.permissions_answered(purpose, answers),
+            Command::AuthzAnswered(purpose, answers) => self.handle_authz_answers(purpose, answers),
             Command::StartReviews | Command::RetryReviews => {
                 self.begin_turn();
                 if matches!(command, Command::RetryReviews) {
-                    self.authorizer.reviews().retry();
+                    self.authorizer.reviews().on_retry_timer();
                 }
                 self.start_reviews();
             }
             Command::CheckPending => self.check_pending(),
             Command::RetryPending => {
-                self.authorizer.pending().retry_some();
+                self.authorizer.pending().on_retry_timer();
                 self.check_pending();
             }
             Command::ContinuePending(key) => {
@@ -219,41 +222,41 @@ impl Shard {
                 self.decide_pending(key, None);
                 self.check_pending();
             }
-            Command::Authenticated(session, epoch, conversation, step) => {
-                self.mechanism_said(session, epoch, conversation, *step)
+            Command::AuthStep(session, epoch, conversation, step) => {
+                self.handle_auth_step(session, epoch, conversation, *step)
             }
-            Command::ExclusivesClaimed(claim, outcomes) => self.claimed(claim, &outcomes),
+            Command::ExclusivesClaimed(claim, outcomes) => self.resume_subscribe(claim, &outcomes),
             Command::ExclusiveReclaimed { client_id, filter, granted } => {
-                if !self.settle_exclusive(&exclusive_key(&filter), granted) {
-                    self.exclusive_lost(&client_id, &filter);
+                if !self.finish_exclusive_claim(&exclusive_key(&filter), granted) {
+                    self.handle_exclusive_lost(&client_id, &filter);
                 }
             }
-            Command::ExclusiveLost { client_id, filter } => self.exclusive_lost(&client_id, &filter),
-            Command::CheckMember(member, due) => self.look_at_member(member, due),
+            Command::ExclusiveLost { client_id, filter } => self.handle_exclusive_lost(&client_id, &filter),
+            Command::CheckMember(member, due) => self.check_member(member, due),
             Command::Redistribute => self.redistribute(),
-            Command::PassedOn { key, count, outcome } => self.passed_on(key, count, outcome),
+            Command::Reassigned { key, count, outcome } => self.finish_reassign(key, count, outcome),
             Command::SettleGroupRow(id, outcome) => {
-                self.count_not_kept(outcome.is_refusal().into());
+                self.count_unstored(outcome.is_refusal().into());
                 self.settle_row(id);
             }
             Command::Unpark => self.unpark(),
             Command::AwaitReplica(receipts) => {
-                self.journal.undecided.push(receipts);
+                self.journal.unreplicated.push(receipts);
                 self.begin_turn();
-                self.confirm_undecided();
+                self.confirm_unreplicated();
             }
             Command::Relayed { batch, is_done } => {
                 self.begin_turn();
-                self.journal.moves.relayed(batch, is_done);
-                self.finish_answers();
+                self.journal.moves.finish_relay(batch, is_done);
+                self.finish_commits();
             }
             Command::DecideWill { client_id, is_due } => {
                 self.begin_turn();
                 self.decide_will(&client_id, is_due);
             }
             Command::SendHeldWill(last, done) => self.send_held_will(last, done),
-            Command::RepeatWill(will) => self.repeat_will(&will),
-            Command::PublishInterrupted(former) => self.tell_failure(former),
+            Command::RedeliverWill(will) => self.redeliver_will(&will),
+            Command::PublishInterrupted(former) => self.publish_failure_events(former),
             Command::EndArrival(session) => self.end_arrival(session),
             Command::FlushDeparted(session, done, since) => self.flush_departed(session, done, since),
             Command::CheckDeparture(session) => self.check_departure(session),
@@ -267,7 +270,7 @@ impl Shard {
             Command::AgeSessions(millis, sessions) => self.age_sessions(millis, &sessions),
             Command::SaveAll => {
                 self.begin_turn();
-                self.sessions.slots_where(|_| true).into_iter().for_each(|slot| self.save(slot));
+                self.sessions.slots_where(|_| true).into_iter().for_each(|slot| self.save_session(slot));
                 self.flush();
             }
         }
@@ -275,18 +278,18 @@ impl Shard {
 
     /// Lets timers run. In a cluster, the node first learns which sessions other nodes own.
     pub(crate) fn begin_timers(&mut self) {
-        self.wakeup.has_begun = true;
+        self.wakeup.timers_started = true;
         let (interrupted, _) = self.presence.take_interrupted(usize::MAX);
-        self.tell_failure_soon(interrupted);
+        self.schedule_failure_events(interrupted);
     }
 
-    pub(crate) fn send_cut_off_away(&mut self) {
+    pub(crate) fn close_stopped_listeners(&mut self) {
         self.begin_turn();
         let conn = |slot: u32| self.sessions.conn(slot);
         let is_cut_off = |slot: &u32| conn(*slot).is_some_and(|conn| conn.connected.is_cut_off());
         let slots: Vec<u32> = self.sessions.slots().filter(is_cut_off).collect();
         for slot in slots {
-            self.say_and_drop(slot, mqtt::ReasonCode::ServerShuttingDown);
+            self.disconnect(slot, mqtt::ReasonCode::ServerShuttingDown);
         }
     }
 
@@ -296,16 +299,16 @@ impl Shard {
         self.is_stopping = true;
         let slots: Vec<u32> = self.sessions.slots().collect();
         for slot in slots {
-            self.say_and_drop(slot, mqtt::ReasonCode::ServerShuttingDown);
-            self.send_last_will(slot);
+            self.disconnect(slot, mqtt::ReasonCode::ServerShuttingDown);
+            self.send_will_at_shutdown(slot);
         }
-        self.settle_all_pending();
-        self.forget_wills_under_way();
+        self.finish_all_pending();
+        self.forget_wills_in_flight();
         self.flush_all();
     }
 
     /// Publishes the will of a session that exists only in memory, because it ends with the process [MQTT-3.1.2-8].
-    fn send_last_will(&mut self, slot: u32) {
+    fn send_will_at_shutdown(&mut self, slot: u32) {
         let Some(entry) = self.sessions.at_mut(slot) else {
             return; // it ended with its connection
         };
@@ -321,6 +324,6 @@ impl Shard {
     }
 
     pub(crate) fn at_end_of_turn(&mut self, answer: Box<dyn FnOnce() + Send>) {
-        self.turn.answers.push(answer);
+        self.turn.callbacks.push(answer);
     }
 }

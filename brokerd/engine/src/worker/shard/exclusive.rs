@@ -13,7 +13,7 @@ use platform::hash::HashSet;
 use tokio::time::Instant;
 
 use crate::worker::mailbox::command::Command;
-use crate::worker::parts::exclusives::Reserved;
+use crate::worker::parts::exclusives::Reservation;
 use crate::worker::sessions::table::SessionHandle;
 use crate::worker::shard::Shard;
 
@@ -48,9 +48,9 @@ impl Shard {
                     == Verdict::Allow
         });
         let allowed = allowed.map(|granted| granted.serial).collect();
-        let keys = self.reserve(slot, &mut requested);
+        let keys = self.reserve_exclusives(slot, &mut requested);
         if keys.is_empty() {
-            return self.make_live(slot, epoch, packet_id, requested, allowed);
+            return self.activate_subscriptions(slot, epoch, packet_id, requested, allowed);
         }
         let client_id = self.sessions.client_id(slot);
         let claiming = ExclusiveClaim { session, epoch, packet_id, requested, allowed, keys };
@@ -63,9 +63,9 @@ impl Shard {
                 }
                 // The holder may be in a store that no node has loaded.
                 let knows_holders = matches!(shared.forward.service(), Service::Unreplicated | Service::Serving);
-                let may_claim = knows_holders && Instant::now() < until && shared.exclusives.owned_one(key).is_none();
+                let may_claim = knows_holders && Instant::now() < until && shared.exclusives.owner(key).is_none();
                 let granted =
-                    if may_claim { shared.elsewhere.claim(exclusive_claim(key, &client_id)).await.ok() } else { None };
+                    if may_claim { shared.cluster.claim(exclusive_claim(key, &client_id)).await.ok() } else { None };
                 outcomes.push(granted.map(|grant| grant.epoch));
             }
             Command::ExclusivesClaimed(claiming, outcomes)
@@ -74,7 +74,7 @@ impl Shard {
 
     /// Restores the exclusive filters of a stored session, under its epoch. The registrars learn them with the sessions
     /// of this node, before they grant any claim.
-    pub(super) fn hold_exclusives(&self, slot: u32) {
+    pub(super) fn restore_exclusives(&self, slot: u32) {
         let Some(entry) = self.sessions.at(slot) else { return };
         for key in entry.session.subscriptions().filter_map(Granted::exclusive).map(exclusive_key) {
             self.shared.exclusives.restore(&key, entry.session.client_id(), entry.epoch);
@@ -91,15 +91,15 @@ impl Shard {
         for filter in filters {
             let key = exclusive_key(&filter);
             match self.shared.exclusives.reserve(&key, &client_id) {
-                Reserved::Held => continue,
-                Reserved::Taken => {
-                    self.exclusive_lost(&client_id, &filter);
+                Reservation::Held => continue,
+                Reservation::Taken => {
+                    self.handle_exclusive_lost(&client_id, &filter);
                     continue;
                 }
-                Reserved::Claim => {}
+                Reservation::Claim => {}
             }
             let claim = exclusive_claim(&key, &client_id);
-            let (elsewhere, client_id) = (self.shared.elsewhere.clone(), client_id.clone());
+            let (elsewhere, client_id) = (self.shared.cluster.clone(), client_id.clone());
             self.spawn(async move {
                 let granted = elsewhere.claim(claim).await.ok().map(|grant| grant.epoch);
                 Command::ExclusiveReclaimed { client_id, filter, granted }
@@ -109,7 +109,7 @@ impl Shard {
 
     /// Returns the keys to claim. Refuses filters that other clients of this node have. Unauthorized filters are not
     /// reserved, and are refused later.
-    pub(super) fn reserve(&mut self, slot: u32, requested: &mut [Requested]) -> HashSet<Arc<str>> {
+    pub(super) fn reserve_exclusives(&mut self, slot: u32, requested: &mut [Requested]) -> HashSet<Arc<str>> {
         let mut keys = HashSet::default();
         if !self.shared.settings.session.capabilities.exclusive {
             return keys;
@@ -124,10 +124,10 @@ impl Shard {
             let (Some(filter), Some(entry)) = (filter, self.sessions.at_mut(slot)) else { continue };
             let key = exclusive_key(filter);
             match self.shared.exclusives.reserve(&key, &client_id) {
-                Reserved::Held => {}
-                Reserved::Claim => drop(keys.insert(key)),
-                Reserved::Taken if keys.contains(&key) => {} // twice in one SUBSCRIBE
-                Reserved::Taken => {
+                Reservation::Held => {}
+                Reservation::Claim => drop(keys.insert(key)),
+                Reservation::Taken if keys.contains(&key) => {} // twice in one SUBSCRIBE
+                Reservation::Taken => {
                     self.counters.inc(Metric::ExclusiveRefused);
                     refuse_subscription(one, |filter| entry.session.forget_subscription(filter));
                 }
@@ -136,12 +136,12 @@ impl Shard {
         keys
     }
 
-    pub(super) fn claimed(&mut self, claiming: ExclusiveClaim, outcomes: &[Option<Epoch>]) {
+    pub(super) fn resume_subscribe(&mut self, claiming: ExclusiveClaim, outcomes: &[Option<Epoch>]) {
         self.begin_turn();
         let ExclusiveClaim { session, epoch, packet_id, mut requested, allowed, keys } = claiming;
         let mut refused = HashSet::default();
         for (key, granted) in keys.into_iter().zip(outcomes) {
-            if !self.settle_exclusive(&key, *granted) {
+            if !self.finish_exclusive_claim(&key, *granted) {
                 refused.insert(key);
             }
         }
@@ -155,20 +155,20 @@ impl Shard {
                 refuse_subscription(one, |filter| entry.session.forget_subscription(filter));
             }
         }
-        self.make_live(session.slot, epoch, packet_id, requested, allowed);
+        self.activate_subscriptions(session.slot, epoch, packet_id, requested, allowed);
     }
 
     /// Releases an exclusive filter, so that another client can subscribe to it.
-    pub(super) fn let_go(&self, slot: u32, filter: &str) {
+    pub(super) fn release_exclusive(&self, slot: u32, filter: &str) {
         let key = exclusive_key(filter);
-        if let Some(epoch) = self.shared.exclusives.let_go(&key, &self.sessions.client_id(slot)) {
-            self.shared.elsewhere.release(&key, epoch);
+        if let Some(epoch) = self.shared.exclusives.release(&key, &self.sessions.client_id(slot)) {
+            self.shared.cluster.release(&key, epoch);
         }
     }
 
     /// Another node got the filter under a higher epoch, so the subscription ends here. MQTT has no way to tell the
     /// client.
-    pub(super) fn exclusive_lost(&mut self, client_id: &str, filter: &str) {
+    pub(super) fn handle_exclusive_lost(&mut self, client_id: &str, filter: &str) {
         self.begin_turn();
         let Some(slot) = self.sessions.find(client_id) else { return };
         if self.shared.exclusives.is_held_by(&exclusive_key(filter), client_id) {
@@ -184,10 +184,10 @@ impl Shard {
     }
 
     /// Returns whether the client has the filter now. Otherwise a granted claim is released.
-    pub(super) fn settle_exclusive(&self, key: &Arc<str>, granted: Option<Epoch>) -> bool {
-        let is_held = self.shared.exclusives.settle(key, granted);
+    pub(super) fn finish_exclusive_claim(&self, key: &Arc<str>, granted: Option<Epoch>) -> bool {
+        let is_held = self.shared.exclusives.finish_claim(key, granted);
         if let Some(epoch) = granted.filter(|_| !is_held) {
-            self.shared.elsewhere.release(key, epoch);
+            self.shared.cluster.release(key, epoch);
         }
         is_held
     }

@@ -10,26 +10,26 @@ use store::{Op, Receipts, SessionHead};
 
 use crate::worker::mailbox::command::Command;
 use crate::worker::parts::outbox::Receivers;
-use crate::worker::parts::outbox::proofs::Proofs;
+use crate::worker::parts::outbox::outbox_receipts::OutboxReceipts;
 use crate::worker::parts::takeover::recovered::Recovered;
-use crate::worker::sessions::entry::{Entry, Stay};
+use crate::worker::sessions::entry::{Entry, MoveState};
 use crate::worker::shard::Shard;
 
 impl Shard {
-    pub(crate) fn follow_service(&mut self) {
+    pub(crate) fn apply_service(&mut self) {
         self.begin_turn();
         if self.turn.service == Service::Refusing {
             let needs_majority =
                 |entry: &Entry| entry.conn.is_some() && (entry.sid().is_some() || entry.session.owed() > 0);
             for slot in self.sessions.slots_where(needs_majority) {
-                self.say_and_drop(slot, ReasonCode::ServerBusy);
+                self.disconnect(slot, ReasonCode::ServerBusy);
             }
             self.refuse_rows(|row| {
                 let has_publisher = matches!(row.receivers, Receivers::All { from: Some(_), .. });
                 row.batch.is_none() && has_publisher && !is_sent_once(row.message.id) // nobody would repeat a will
             });
         }
-        self.confirm_undecided();
+        self.confirm_unreplicated();
         self.route_outbox();
     }
 
@@ -37,20 +37,21 @@ impl Shard {
         let (client_id, epoch) = (Arc::<str>::from(&*head.client_id), Epoch(head.epoch));
         let existing = self.sessions.find(&client_id);
         let has_later = existing.and_then(|slot| self.sessions.at(slot)).is_some_and(|entry| entry.epoch > epoch);
-        let has_ended = self.shared.elsewhere.clean_since(&client_id) > epoch;
+        let has_ended = self.shared.cluster.clean_since(&client_id) > epoch;
         self.counters.add(Metric::SessionDiscarded, has_ended.into());
         if has_later || has_ended {
-            return self.note(Op::DropSession { sid: head.sid, epoch: head.epoch }); // a clean start has ended it
+            return self.push_op(Op::DropSession { sid: head.sid, epoch: head.epoch }); // a clean start has ended it
         }
         if let Some(slot) = existing {
-            self.lose(slot, false);
+            self.drop_superseded(slot, false);
         }
         let was_connected = head.record.as_ref().is_some_and(|record| record.detached_at.is_none());
-        let Some(handle) = self.restore_session(head, Stay::Loaded).and_then(|(slot, _)| self.sessions.handle(slot))
+        let Some(handle) =
+            self.restore_session(head, MoveState::Loaded).and_then(|(slot, _)| self.sessions.handle(slot))
         else {
             return;
         };
-        self.hold_exclusives(handle.slot);
+        self.restore_exclusives(handle.slot);
         self.delete_watermarks();
         self.recovered.add_session(handle, receipts.clone());
         if was_connected && self.presence.is_on() {
@@ -61,29 +62,29 @@ impl Shard {
     /// The stored watermarks are not valid for a session from another store. After a further failure, they would hide
     /// the messages of an offline store from it. Without them, the other sessions may get these messages twice.
     pub(super) fn delete_watermarks(&mut self) {
-        self.proofs.retain_watermarks(&[], self.receiver(), &mut self.journal.ops);
+        self.outbox_receipts.retain_watermarks(&[], self.receiver_id(), &mut self.journal.ops);
         self.flush_soon();
     }
 
     /// A node that ran alone has begun its own session for each bridge. That session is later, but has fewer messages.
     fn prefer_longer_bridge_queue(&mut self, slot: u32, other: &Candidate) {
         let is_passed = |entry: &&mut Entry| {
-            entry.is_bridge() && entry.epoch <= other.epoch && candidate(entry).queued >= other.queued
+            entry.is_bridge() && entry.epoch <= other.epoch && to_candidate(entry).queued >= other.queued
         };
         if let Some(entry) = self.sessions.at_mut(slot).filter(is_passed) {
-            entry.epoch = Epoch(self.shared.hybrid.above(other.epoch.0));
-            self.save(slot);
+            entry.epoch = Epoch(self.shared.hybrid_clock.above(other.epoch.0));
+            self.save_session(slot);
         }
     }
 
     /// Deletes a session because another store has a later one.
-    pub(crate) fn lose(&mut self, slot: u32, counts_loss: bool) {
+    pub(crate) fn drop_superseded(&mut self, slot: u32, counts_loss: bool) {
         let Some(session) = self.sessions.handle(slot) else { return };
         if self.sessions.at(slot).is_some_and(|entry| entry.conn.is_some()) {
             self.counters.inc(Metric::SessionTakenover);
-            self.say_and_drop(slot, ReasonCode::SessionTakenOver);
+            self.disconnect(slot, ReasonCode::SessionTakenOver);
         }
-        let Some(Candidate { client_id, queued, .. }) = self.sessions.get(session).map(candidate) else { return };
+        let Some(Candidate { client_id, queued, .. }) = self.sessions.get(session).map(to_candidate) else { return };
         if counts_loss && queued > 0 {
             tracing::warn!(
                 client = &*client_id,
@@ -99,8 +100,8 @@ impl Shard {
     pub(crate) fn replay(&mut self, messages: &[Replayed]) -> Vec<(usize, u64)> {
         let (mut matches, mut receipts) = (Matches::default(), Vec::new());
         for (place, Replayed { message, publisher, audience, .. }) in messages.iter().enumerate() {
-            receipts.extend(self.proofs.groups(message.id).map(|group| (place, group)));
-            if *audience == Audience::Nobody || !self.shared.elsewhere.is_current(message.id) {
+            receipts.extend(self.outbox_receipts.served_groups(message.id).map(|group| (place, group)));
+            if *audience == Audience::Nobody || !self.shared.cluster.is_current(message.id) {
                 continue;
             }
             matches.clear();
@@ -108,22 +109,22 @@ impl Shard {
             matches.local.retain(|one| one.worker == self.worker);
             matches.local.sort_unstable_by_key(|one| (one.session, one.serial));
             let of_sessions = matches.local.chunk_by(|one, next| one.session == next.session);
-            let lacking = of_sessions.filter(|of| self.lacks_replayed(of[0].session, message.id, *audience));
+            let lacking = of_sessions.filter(|of| self.needs_replay(of[0].session, message.id, *audience));
             let subscribers: Vec<Subscriber> = lacking.flatten().copied().collect();
-            self.deliver_here(message, &subscribers, self.own_among(&subscribers, *publisher), true);
+            self.deliver_local(message, &subscribers, self.find_publisher(&subscribers, *publisher), true);
             if *audience == Audience::Everybody {
-                self.hear_one(message.id);
+                self.advance_watermark(message.id);
             }
         }
         receipts
     }
 
     /// Whether a session lacks a replayed message. Call this once for each replay.
-    fn lacks_replayed(&mut self, slot: u32, id: MessageId, audience: Audience) -> bool {
+    fn needs_replay(&mut self, slot: u32, id: MessageId, audience: Audience) -> bool {
         let Some(entry) = self.sessions.at(slot) else { return false };
         let handle = entry.handle(slot);
-        let Some(lacks) = self.recovered.lacks(handle, entry.session.client_id(), id, audience) else {
-            return audience == Audience::Everybody && !self.arrivals.has_heard(id);
+        let Some(lacks) = self.recovered.needs_replay(handle, entry.session.client_id(), id, audience) else {
+            return audience == Audience::Everybody && !self.arrivals.has_received(id);
         };
         self.arrivals.forget_watermarks(handle); // it may have been a newcomer on its previous node too
         lacks
@@ -131,56 +132,61 @@ impl Shard {
 
     pub(crate) fn resume(&mut self, origins: Option<&[u64]>) {
         let (delayed, connected) = self.recovered.finish(origins.is_none());
-        let changes = self.recovered.changes();
-        self.later(self.shared.settings.arrival, Command::ForgetRecovered(changes));
+        let changes = self.recovered.view_changes();
+        self.schedule(self.shared.settings.dedup_window, Command::ForgetRecovered(changes));
         for slot in self.sessions.slots_where(Entry::is_moving) {
-            self.settle_stay(slot);
+            self.settle_session(slot);
             if let Some(entry) = self.sessions.at(slot).filter(|entry| entry.is_departing) {
                 self.queue_unclaimed(entry.handle(slot)); // its registrar may name the node that has claimed it
             }
         }
         delayed.into_iter().for_each(|kept| self.restore_delayed(kept));
-        self.tell_failure_soon(connected);
+        self.schedule_failure_events(connected);
         let Some(origins) = origins else { return };
-        self.proofs.retain_watermarks(origins, self.receiver(), &mut self.journal.ops);
-        self.proofs.retain_receipts(origins, &mut self.journal.ops);
+        self.outbox_receipts.retain_watermarks(origins, self.receiver_id(), &mut self.journal.ops);
+        self.outbox_receipts.retain_receipts(origins, &mut self.journal.ops);
         self.flush_soon();
     }
 
     pub(crate) fn close_all(&mut self) {
         for slot in self.sessions.slots_where(|entry| entry.conn.is_some()) {
-            self.say_and_drop(slot, ReasonCode::ServerBusy);
+            self.disconnect(slot, ReasonCode::ServerBusy);
         }
     }
 
     pub(crate) fn evict(&mut self) {
         self.submit();
         for slot in self.sessions.slots_where(|entry| entry.sid().is_some()) {
-            if let Some((client_id, _)) = self.take_away(slot) {
+            if let Some((client_id, _)) = self.evict_session(slot) {
                 self.takeovers.end_departure(&client_id);
             }
         }
         // The next owner of the store routes its outbox, and keeps the messages for offline stores. The majority has sent the
         // wills of clean sessions.
-        self.journal.undecided.clear();
+        self.journal.unreplicated.clear();
         self.refuse_rows(|_| true);
         self.outbox.clear();
-        self.proofs = Proofs::default();
+        self.outbox_receipts = OutboxReceipts::default();
         self.recovered = Recovered::default();
         self.evict_pending();
         self.delayed.clear();
     }
 
-    pub(crate) fn contest(&mut self, mut theirs: Vec<Candidate>, wins_ties: bool, counts_loss: bool) -> Vec<Candidate> {
+    pub(crate) fn resolve_conflicts(
+        &mut self,
+        mut theirs: Vec<Candidate>,
+        wins_ties: bool,
+        counts_loss: bool,
+    ) -> Vec<Candidate> {
         theirs.retain(|other| {
             let Some(slot) = self.sessions.find(&other.client_id) else { return false };
             if counts_loss {
                 self.prefer_longer_bridge_queue(slot, other);
             }
-            let Some(own) = self.sessions.at(slot).map(candidate) else { return false };
+            let Some(own) = self.sessions.at(slot).map(to_candidate) else { return false };
             let wins = (own.epoch, own.queued, wins_ties) > (other.epoch, other.queued, !wins_ties);
             if !wins {
-                self.lose(slot, counts_loss);
+                self.drop_superseded(slot, counts_loss);
             }
             wins
         });
@@ -188,7 +194,7 @@ impl Shard {
     }
 
     pub(crate) const fn begin_tenure(&mut self, tenure: u64) {
-        self.proofs.begin_tenure(tenure);
+        self.outbox_receipts.begin_tenure(tenure);
     }
 
     pub(crate) fn load_delayed(&mut self, delayed: Vec<store::Delayed>) {
@@ -196,7 +202,7 @@ impl Shard {
     }
 }
 
-pub(crate) fn candidate(entry: &Entry) -> Candidate {
+pub(crate) fn to_candidate(entry: &Entry) -> Candidate {
     let (in_flight, _, queued, _) = entry.session.depths();
     Candidate { client_id: entry.session.client_id().clone(), epoch: entry.epoch, queued: (in_flight + queued) as u64 }
 }

@@ -17,17 +17,17 @@ const MAX_WRITES_PER_TURN: usize = 128;
 
 impl Shard {
     pub(crate) fn flush(&mut self) {
-        self.turn.steps = 0; // later steps may need another flush
-        self.indexing.made = 0;
+        self.turn.flush_requests = 0; // later steps may need another flush
+        self.indexing.changes = 0;
         self.count_steps();
         self.end_batch();
-        self.hold_promises();
+        self.bind_barriers();
         self.post_to_workers();
         self.turn.is_urgent = false;
         self.forward_to_peers();
         let mut dirty = std::mem::take(&mut self.turn.dirty);
         if dirty.len() > MAX_WRITES_PER_TURN {
-            self.turn.late.extend(dirty.drain(MAX_WRITES_PER_TURN..));
+            self.turn.write_backlog.extend(dirty.drain(MAX_WRITES_PER_TURN..));
         }
         if self.tracer.is_on() {
             self.flush_traced(&mut dirty);
@@ -38,10 +38,10 @@ impl Shard {
         if self.turn.dirty.is_empty() {
             self.turn.dirty = dirty;
         }
-        if !self.turn.late.is_empty() {
-            self.flush_late(MAX_WRITES_PER_TURN);
+        if !self.turn.write_backlog.is_empty() {
+            self.flush_backlog(MAX_WRITES_PER_TURN);
         }
-        if let Some(took) = self.turn.watch.stop() {
+        if let Some(took) = self.turn.stopwatch.stop() {
             self.counters.took(Span::Turn, took);
         }
     }
@@ -53,36 +53,36 @@ impl Shard {
         (has_changes && self.shared.store.is_some())
             || !(journal.receipts.is_empty() && turn.receipts.iter().all(Vec::is_empty))
             || !(turn.peers_waiting.is_empty() && turn.to_workers.iter().all(Vec::is_empty))
-            || !(turn.dirty.is_empty() && turn.late.is_empty() && turn.promised.is_empty())
+            || !(turn.dirty.is_empty() && turn.write_backlog.is_empty() && turn.new_barriers.is_empty())
     }
 
     /// Reports whether everything that this worker has changed so far is committed, with replicas on both nodes.
     pub(crate) fn when_committed(&mut self) -> oneshot::Receiver<bool> {
         let (tell, told) = oneshot::channel();
         if self.journal.pending().is_some() || self.journal.has_failed {
-            self.note_empty_change();
+            self.push_noop();
         }
         self.flush();
         match self.journal.pending() {
-            Some(batch) => self.journal.awaited.push_back((batch, tell)),
+            Some(batch) => self.journal.commit_waiters.push_back((batch, tell)),
             None => drop(tell.send(true)),
         }
         told
     }
 
     /// Writes to connections left over from earlier turns, oldest first.
-    fn flush_late(&mut self, most: usize) {
-        let mut count = self.turn.late.len().min(most);
+    fn flush_backlog(&mut self, most: usize) {
+        let mut count = self.turn.write_backlog.len().min(most);
         if self.tracer.is_on() {
-            self.flush_late_traced(std::mem::take(&mut count));
+            self.flush_backlog_traced(std::mem::take(&mut count));
         }
         for _ in 0..count {
-            if let Some(session) = self.turn.late.pop_front() {
+            if let Some(session) = self.turn.write_backlog.pop_front() {
                 self.flush_dirty(session);
             }
         }
-        if self.turn.late.is_empty() {
-            self.turn.late = VecDeque::new();
+        if self.turn.write_backlog.is_empty() {
+            self.turn.write_backlog = VecDeque::new();
         } else {
             self.flush_soon();
         }
@@ -90,22 +90,22 @@ impl Shard {
 
     pub(super) fn flush_all(&mut self) {
         self.flush();
-        self.flush_late(usize::MAX);
+        self.flush_backlog(usize::MAX);
     }
 
     fn flush_dirty(&mut self, session: SessionHandle) {
         if let Some(conn) = self.sessions.get_mut(session).and_then(|entry| entry.conn.as_mut()) {
             conn.is_dirty = false;
-            self.flush_one(session.slot);
+            self.flush_conn(session.slot);
         }
     }
 
     /// Writes a connection's buffer and refills it from the session's queue, for a few rounds while the kernel takes
     /// everything.
-    pub(super) fn flush_one(&mut self, slot: u32) {
+    pub(super) fn flush_conn(&mut self, slot: u32) {
         const ROUNDS: usize = 4;
         for _ in 0..ROUNDS {
-            if !self.write(slot) {
+            if !self.write_conn(slot) {
                 return;
             }
             let Some(entry) = self.sessions.at(slot) else {
@@ -127,24 +127,24 @@ impl Shard {
     }
 
     /// Makes the output behind this turn's barriers wait until the store has answered.
-    fn hold_promises(&mut self) {
+    fn bind_barriers(&mut self) {
         let was_dirty = std::mem::take(&mut self.journal.has_submitted);
         let pending = self.journal.pending();
         let mut is_held = false;
-        let mut promised = std::mem::take(&mut self.turn.promised);
+        let mut promised = std::mem::take(&mut self.turn.new_barriers);
         for session in promised.drain(..) {
             let Some(entry) = self.sessions.get_mut(session) else { continue };
             let depends = was_dirty || entry.sid().is_some();
-            let from = entry.conn.as_mut().and_then(Conn::take_promised);
+            let from = entry.conn.as_mut().and_then(Conn::take_new_barrier);
             if let (Some(from), Some(batch)) = (from, pending.filter(|_| depends)) {
                 if let Some(conn) = &mut entry.conn {
-                    conn.hold(batch, from);
+                    conn.bind_barrier(batch, from);
                 }
-                self.journal.hold(batch, session);
+                self.journal.hold_output(batch, session);
                 is_held = true;
             }
         }
-        self.turn.promised = promised;
+        self.turn.new_barriers = promised;
         // An urgent batch of this turn has ended the commit delay of the earlier ones already.
         if is_held && self.turn.is_urgent && !was_dirty {
             self.shared.store.iter().for_each(|store| store.hurry());
@@ -153,18 +153,18 @@ impl Shard {
 
     /// Writes a connection's buffer. Returns whether all of it was written. A failed write does not close the
     /// connection, because input that arrived earlier must still be read.
-    pub(super) fn write(&mut self, slot: u32) -> bool {
+    pub(super) fn write_conn(&mut self, slot: u32) -> bool {
         let write_buffer = self.shared.settings.session.write_buffer;
         let Some(entry) = self.sessions.at_mut(slot) else { return false };
         let session = entry.handle(slot);
         let Some(conn) = &mut entry.conn else { return false };
-        if conn.large.is_some() && !std::mem::replace(&mut conn.is_followed, true) {
+        if conn.large.is_some() && !std::mem::replace(&mut conn.has_small_sndbuf, true) {
             conn.transport.hold_little();
         }
         let mut taken = 0;
         while !conn.is_broken {
             // TLS and WebSocket may have taken bytes without sending them, so flush those too.
-            let outcome = match conn.next(taken) {
+            let outcome = match conn.next_chunk(taken) {
                 [] => match conn.transport.flush() {
                     Ok(()) => break,
                     Err(error) => Err(error),
@@ -173,11 +173,11 @@ impl Shard {
             };
             match outcome {
                 Ok(written) => {
-                    taken += conn.sent(taken, written);
-                    conn.has_begun |= written > 0;
+                    taken += conn.record_written(taken, written);
+                    conn.has_written |= written > 0;
                     self.counters.add(Metric::BytesSent, written as u64);
                     if !self.backpressure.is_idle() {
-                        self.backpressure.note_written(slot, written);
+                        self.backpressure.record_written(slot, written);
                     }
                 }
                 Err(error) if error.kind() == ErrorKind::Interrupted => {}
@@ -188,22 +188,22 @@ impl Shard {
                 }
                 Err(_) => {
                     conn.is_broken = true;
-                    self.intake.look_again(conn, session);
+                    self.intake.schedule_read(conn, session);
                     break;
                 }
             }
         }
         if taken > 0 && conn.wire.len() > 2 * write_buffer {
-            self.intake.look_again(conn, session); // the client may have been paused because of this output
+            self.intake.schedule_read(conn, session); // the client may have been paused because of this output
         }
-        if conn.held.is_some() && !conn.is_broken && conn.free() < conn.wire.len() {
+        if conn.barriers.is_some() && !conn.is_broken && conn.sendable() < conn.wire.len() {
             conn.drain(taken);
             return false; // the rest waits for the store
         }
-        (conn.held, conn.large) = (None, None);
+        (conn.barriers, conn.large) = (None, None);
         let is_broken = conn.is_broken;
         let buffer = std::mem::take(&mut conn.wire);
-        self.buffer_pool.keep(buffer);
+        self.buffer_pool.put(buffer);
         !is_broken
     }
 
@@ -214,10 +214,11 @@ impl Shard {
             return;
         }
         dirty.retain(|session| {
-            let is_traced = self.sessions.get(*session).is_some() && self.tracer.output(&self.sessions, session.slot);
+            let is_traced =
+                self.sessions.get(*session).is_some() && self.tracer.trace_output(&self.sessions, session.slot);
             if is_traced {
                 self.flush_dirty(*session);
-                self.tracer.written(&self.sessions, session.slot);
+                self.tracer.after_write(&self.sessions, session.slot);
             }
             !is_traced
         });
@@ -225,8 +226,8 @@ impl Shard {
 
     /// Like [`Self::flush_traced`], for connections left over from earlier turns. Also writes to the untraced ones.
     #[cold]
-    fn flush_late_traced(&mut self, count: usize) {
-        let mut next: Vec<_> = self.turn.late.drain(..count).collect();
+    fn flush_backlog_traced(&mut self, count: usize) {
+        let mut next: Vec<_> = self.turn.write_backlog.drain(..count).collect();
         self.flush_traced(&mut next);
         next.into_iter().for_each(|session| self.flush_dirty(session));
     }

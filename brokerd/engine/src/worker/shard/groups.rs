@@ -7,19 +7,19 @@ use std::sync::Arc;
 use brokerd_base::metrics::Metric;
 use brokerd_base::router;
 use brokerd_base::router::{
-    Chosen, ForGroup, Mailboxes, OnDelivered, Outbound, PeerSet, PeerSlot, Presence, Share, Subscriber, Target, Terms,
-    Ticket, publisher_key,
+    GroupDelivery, GroupTarget, Mailboxes, OnDelivered, Outbound, PeerSet, PeerSlot, Presence, Selection, Share,
+    Subscriber, Target, Ticket, publisher_key,
 };
 use mqtt::Qos;
 use mqtt::message::SharedMessage;
 use mqtt::session::Delivery;
 
-use crate::worker::parts::tracer::deliveries::Before;
+use crate::worker::parts::tracer::deliveries::BeforeDelivery;
 use crate::worker::shard::Shard;
 use crate::worker::turn::Waiting;
 
 /// After this many hops, a message stays with any member, even if another member is in a better state.
-const CHOOSY_HOPS: u8 = 4;
+const MAX_SELECTIVE_HOPS: u8 = 4;
 /// Ends the search for a group whose last member has gone. Each hop follows a member that has moved or left, so a group
 /// with members needs far fewer.
 const MAX_HOPS: u8 = 32;
@@ -32,7 +32,7 @@ impl Shard {
         from: Option<u32>,
         known: Option<u64>,
         up: PeerSet,
-        chosen: &mut Vec<Chosen>,
+        chosen: &mut Vec<GroupTarget>,
     ) -> u64 {
         let groups = self.shared.index.groups();
         if groups.is_empty() {
@@ -40,25 +40,25 @@ impl Shard {
         }
         let publisher = from.filter(|_| groups.goes_by_publisher()).and_then(|slot| self.sessions.at(slot));
         let key = known.or_else(|| Some(publisher_key(publisher?.session.client_id()))).unwrap_or(0);
-        groups.choose(&Terms { topic, key, peers: up, here: true }, chosen);
+        groups.choose(&Selection { topic, key, peers: up, here: true }, chosen);
         key
     }
 
-    pub(super) fn serve_members(
+    pub(super) fn deliver_to_groups(
         &mut self,
         message: &SharedMessage,
-        chosen: &[Chosen],
+        chosen: &[GroupTarget],
         key: u64,
         from: Option<u32>,
         ticket: Option<Ticket>,
     ) {
-        for Chosen { group, target } in chosen {
+        for GroupTarget { group, target } in chosen {
             if let Target::Here(member) = target {
-                let for_group = ForGroup { group: group.clone(), key, hops: 0, floor: self.outbox.floor() };
+                let for_group = GroupDelivery { group: group.clone(), key, hops: 0, floor: self.outbox.floor() };
                 if member.worker == self.worker {
                     self.deliver_to_member(message, Some(member), &for_group, None);
                 } else {
-                    self.hand_over(member.worker, message, &[*member], Some(for_group), from, ticket);
+                    self.send_to_worker(member.worker, message, &[*member], Some(for_group), from, ticket);
                 }
             }
         }
@@ -66,31 +66,41 @@ impl Shard {
 
     /// Queues a message for the matching groups that have members only on nodes that are down. Their sessions return
     /// with the node, or from its replica. Adds these groups to `chosen`, so that no flooded peer serves them too.
-    pub(super) fn serve_members_of_away_peers(&mut self, message: &SharedMessage, key: u64, chosen: &mut Vec<Chosen>) {
+    pub(super) fn queue_for_down_members(&mut self, message: &SharedMessage, key: u64, chosen: &mut Vec<GroupTarget>) {
         let first = chosen.len();
-        self.choose_remaining_members(message.topic(), key, self.turn.away, chosen);
-        for Chosen { group, target } in &chosen[first..] {
+        self.choose_remaining_members(message.topic(), key, self.turn.down, chosen);
+        for GroupTarget { group, target } in &chosen[first..] {
             if let Target::There(peer) = *target {
-                self.keep_for_member(peer, message, ForGroup { group: group.clone(), key, hops: 0, floor: 0 });
+                self.queue_for_peer_member(
+                    peer,
+                    message,
+                    GroupDelivery { group: group.clone(), key, hops: 0, floor: 0 },
+                );
             }
         }
     }
 
     /// Adds a member on one of these peers for each matching group that `chosen` lacks.
     #[cold]
-    pub(super) fn choose_remaining_members(&self, topic: &str, key: u64, peers: PeerSet, chosen: &mut Vec<Chosen>) {
+    pub(super) fn choose_remaining_members(
+        &self,
+        topic: &str,
+        key: u64,
+        peers: PeerSet,
+        chosen: &mut Vec<GroupTarget>,
+    ) {
         let mut found = Vec::new();
-        self.shared.index.groups().choose(&Terms { topic, key, peers, here: false }, &mut found);
+        self.shared.index.groups().choose(&Selection { topic, key, peers, here: false }, &mut found);
         found.retain(|one| chosen.iter().all(|other| other.group != one.group));
         chosen.append(&mut found);
     }
 
-    pub(super) fn keep_for_member(&mut self, peer: PeerSlot, message: &SharedMessage, for_group: ForGroup) {
-        let ForGroup { group, key, hops, floor } = for_group;
+    pub(super) fn queue_for_peer_member(&mut self, peer: PeerSlot, message: &SharedMessage, for_group: GroupDelivery) {
+        let GroupDelivery { group, key, hops, floor } = for_group;
         let share = Share { serve: vec![group], key, hops, floor, only_groups: true, waits: true, ..Share::default() };
         let outbound =
             Outbound { message: message.clone(), ticket: None, share: Some(Arc::new(share)), retained_at: 0 };
-        self.turn.send(peer, outbound);
+        self.turn.push_to_peer(peer, outbound);
         self.flush_soon();
     }
 
@@ -99,7 +109,7 @@ impl Shard {
         &mut self,
         message: &SharedMessage,
         member: Option<&Subscriber>,
-        for_group: &ForGroup,
+        for_group: &GroupDelivery,
         done: Option<&Arc<OnDelivered>>,
     ) {
         let mut is_offline = false;
@@ -113,8 +123,9 @@ impl Shard {
                         (self.members.is_skipped(entry.handle(member.session)) == Some(true)).then_some(Presence::Ready)
                     }
                 };
-                let is_others = for_group.hops < CHOOSY_HOPS && better.is_some_and(|it| self.has(&for_group.group, it));
-                let has_left = entry.is_departing && self.takeovers.is_told(entry.session.client_id());
+                let is_others = for_group.hops < MAX_SELECTIVE_HOPS
+                    && better.is_some_and(|it| self.has_member(&for_group.group, it));
+                let has_left = entry.is_departing && self.takeovers.is_confirmed(entry.session.client_id());
                 entry.session.is_subscribed(member.serial) && !is_others && !has_left
             })
         };
@@ -126,18 +137,18 @@ impl Shard {
             if let Some(entry) = self.sessions.at(member.session).filter(|entry| entry.is_moving()) {
                 return self.queue_for_group(message, for_group, Some(entry.handle(member.session)), done);
             }
-            self.note_receipt(message, for_group);
-            self.receipt(done.cloned());
+            self.record_group_receipt(message, for_group);
+            self.confirm_after_commit(done.cloned());
         }
         if is_offline {
-            self.note_offline_message(&for_group.group, member.session);
+            self.track_offline_message(&for_group.group, member.session);
         }
         let retain = message.retain && member.flags & Subscriber::RETAIN_AS_PUBLISHED != 0;
         let subscription_ids =
             if member.subscription_id == 0 { Box::default() } else { [member.subscription_id].into() };
         let (qos, shared) = (message.qos.min(member.qos), NonZeroU32::new(member.serial));
         let delivery = Delivery { message: message.clone(), qos, retain, subscription_ids, shared };
-        let before = self.tracer.is_on().then(|| Before::of(&self.sessions, member.session, self.out.tally));
+        let before = self.tracer.is_on().then(|| BeforeDelivery::new(&self.sessions, member.session, self.out.tally));
         let give = |shard: &mut Self| {
             shard.step(member.session, |session, limits, now, out| session.deliver(&delivery, limits, now, out));
         };
@@ -160,32 +171,32 @@ impl Shard {
     pub(crate) fn redispatch(
         &mut self,
         message: &SharedMessage,
-        for_group: &ForGroup,
+        for_group: &GroupDelivery,
         done: Option<&Arc<OnDelivered>>,
     ) {
         if self.turn.service.is_replicated() && message.qos != Qos::AtMostOnce {
             self.queue_for_group(message, for_group, None, done);
         } else {
-            self.choose_again(message, for_group, done);
+            self.choose_other_member(message, for_group, done);
         }
     }
 
-    pub(super) fn choose_again(
+    pub(super) fn choose_other_member(
         &mut self,
         message: &SharedMessage,
-        for_group: &ForGroup,
+        for_group: &GroupDelivery,
         done: Option<&Arc<OnDelivered>>,
     ) {
-        let ForGroup { group, key, hops, floor } = for_group;
+        let GroupDelivery { group, key, hops, floor } = for_group;
         let (groups, forward) = (self.shared.index.groups(), &self.shared.forward);
         // Read first, so that a peer that is returning right now is in one of the two sets.
         let away = if message.qos == Qos::AtMostOnce { PeerSet::default() } else { forward.away() };
-        let terms = Terms { topic: message.topic(), key: *key, peers: forward.up(), here: !self.is_stopping };
+        let terms = Selection { topic: message.topic(), key: *key, peers: forward.up(), here: !self.is_stopping };
         let target = groups.choose_in(group, &terms);
         if target.is_none()
-            && let Some(Target::There(peer)) = groups.choose_in(group, &Terms { peers: away, here: false, ..terms })
+            && let Some(Target::There(peer)) = groups.choose_in(group, &Selection { peers: away, here: false, ..terms })
         {
-            return self.keep_for_member(peer, message, for_group.clone());
+            return self.queue_for_peer_member(peer, message, for_group.clone());
         }
         // A member may have moved to a peer whose latest routes have not arrived. That peer may still count as down.
         let target = target.or_else(|| forward.flood().iter().next().map(Target::There));
@@ -193,7 +204,7 @@ impl Shard {
             && *hops < MAX_HOPS
             && let Some(peer) = away.iter().next()
         {
-            return self.keep_for_member(peer, message, ForGroup { hops: hops + 1, ..for_group.clone() });
+            return self.queue_for_peer_member(peer, message, GroupDelivery { hops: hops + 1, ..for_group.clone() });
         }
         let Some(target) = target.filter(|_| *hops < MAX_HOPS) else {
             tracing::debug!(
@@ -207,7 +218,7 @@ impl Shard {
             return;
         };
         self.counters.inc(Metric::SharedRedispatched);
-        let for_group = ForGroup { group: group.clone(), key: *key, hops: hops + 1, floor: *floor };
+        let for_group = GroupDelivery { group: group.clone(), key: *key, hops: hops + 1, floor: *floor };
         match target {
             Target::Here(member) if member.worker == self.worker => {
                 self.deliver_to_member(message, Some(&member), &for_group, done);
@@ -216,16 +227,16 @@ impl Shard {
                 let subscribers = [member].into();
                 let shared = Some(for_group);
                 let delivery = router::Delivery { message: message.clone(), subscribers, shared, publisher: 0 };
-                self.shared.boxes.deliver(member.worker, vec![delivery], done.cloned());
+                self.shared.mailboxes.deliver(member.worker, vec![delivery], done.cloned());
             }
             Target::There(peer) => {
                 let waiting = Waiting::redispatched(done.cloned(), 1);
-                let ticket = (message.qos != Qos::AtMostOnce).then(|| self.turn.wait(self.worker, waiting));
-                let ForGroup { group, key, hops, floor } = for_group;
+                let ticket = (message.qos != Qos::AtMostOnce).then(|| self.turn.add_waiter(self.worker, waiting));
+                let GroupDelivery { group, key, hops, floor } = for_group;
                 let share = Share { serve: vec![group], key, hops, floor, only_groups: true, ..Share::default() };
                 let outbound =
                     Outbound { message: message.clone(), ticket, share: Some(Arc::new(share)), retained_at: 0 };
-                self.turn.send(peer, outbound);
+                self.turn.push_to_peer(peer, outbound);
                 self.flush_soon();
             }
         }
@@ -238,10 +249,10 @@ pub(crate) fn share_for_peer(
     peer: PeerSlot,
     plain: PeerSet,
     flooded: PeerSet,
-    chosen: &[Chosen],
+    chosen: &[GroupTarget],
     (key, floor): (u64, u64),
 ) -> Option<Arc<Share>> {
-    let is_its = |chosen: &&Chosen| chosen.target == Target::There(peer);
+    let is_its = |chosen: &&GroupTarget| chosen.target == Target::There(peer);
     let serve: Vec<Arc<str>> = chosen.iter().filter(is_its).map(|chosen| chosen.group.clone()).collect();
     if !flooded.contains(peer) {
         let share = Share { serve, key, floor, only_groups: !plain.contains(peer), ..Share::default() };

@@ -7,13 +7,13 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use brokerd_base::router::{ForGroup, OnDelivered, Outcome, Presence};
+use brokerd_base::router::{GroupDelivery, OnDelivered, Outcome, Presence};
 use mqtt::message::SharedMessage;
 use mqtt::session::{Change, Granted};
 use store::Sid;
 
 use crate::worker::mailbox::command::{Command, Task};
-use crate::worker::sessions::entry::{Entry, Stay};
+use crate::worker::sessions::entry::{Entry, MoveState};
 use crate::worker::sessions::table::SessionHandle;
 use crate::worker::shard::Shard;
 
@@ -27,14 +27,14 @@ const IDLE_INTERVAL: u64 = 500;
 const MAX_WORK_PER_TURN: usize = 2048;
 
 /// Messages that a member has not delivered.
-pub(crate) struct Left {
-    pub(crate) of_groups: Vec<(Arc<str>, Vec<SharedMessage>)>,
+pub(crate) struct Undelivered {
+    pub(crate) by_group: Vec<(Arc<str>, Vec<SharedMessage>)>,
     /// Their entries in the member's stored queue.
-    pub(crate) gone: Vec<Change>,
+    pub(crate) removals: Vec<Change>,
 }
 
 impl Shard {
-    pub(super) fn members_return(&mut self, slot: u32) {
+    pub(super) fn set_member_online(&mut self, slot: u32) {
         self.set_presence(slot, Presence::Ready);
         let (_, _, messages, bytes) = self.sessions.at(slot).map(|entry| entry.session.depths()).unwrap_or_default();
         if messages * 2 >= self.limits.queue.depth || bytes * 2 >= self.limits.queue.bytes {
@@ -44,10 +44,10 @@ impl Shard {
 
     /// A session has lost its connection but stays. Its groups give its messages to connected members, if there are
     /// any.
-    pub(super) fn members_away(&mut self, slot: u32) {
+    pub(super) fn set_member_offline(&mut self, slot: u32) {
         self.set_presence(slot, Presence::Away);
-        self.leave_to_others(slot, Presence::Behind, true);
-        self.note_offline_member(slot, false);
+        self.shed_to_members(slot, Presence::Behind, true);
+        self.track_offline_member(slot, false);
     }
 
     pub(super) fn watch_members(&mut self) {
@@ -66,7 +66,7 @@ impl Shard {
             Some(was_passed_over) if was_passed_over || !is_passed_over => return,
             None if entry.session.shared_subscriptions().next().is_none() => return,
             Some(_) => {}
-            None => self.look_later(member),
+            None => self.schedule_member_check(member),
         }
         self.members.watch(member, is_passed_over);
         if is_passed_over {
@@ -74,16 +74,16 @@ impl Shard {
         }
     }
 
-    fn look_later(&self, member: SessionHandle) {
+    fn schedule_member_check(&self, member: SessionHandle) {
         let Some(entry) = self.sessions.get(member) else { return };
         let due = entry.history.delivered + (entry.session.depths().2 as u64).div_ceil(2);
         let wait = Some(self.shared.settings.queue_wait).filter(|wait| *wait > 0).unwrap_or(CHECK_INTERVAL);
-        self.later(Duration::from_millis(wait), Command::CheckMember(member, due));
+        self.schedule(Duration::from_millis(wait), Command::CheckMember(member, due));
     }
 
     /// Checks a member after a while. If it has caught up, it is ready again. If it took less than half of its waiting
     /// messages, it counts as slow.
-    pub(super) fn look_at_member(&mut self, member: SessionHandle, due: u64) {
+    pub(super) fn check_member(&mut self, member: SessionHandle, due: u64) {
         self.begin_turn();
         let Some(was_passed_over) = self.members.unwatch(member) else { return };
         let Some(entry) = self.sessions.get(member) else { return };
@@ -97,29 +97,29 @@ impl Shard {
         self.set_presence(member.slot, if is_behind { Presence::Behind } else { Presence::Ready });
         if queued > 0 || is_behind {
             self.members.watch(member, is_behind);
-            self.look_later(member);
+            self.schedule_member_check(member);
         }
         if is_behind && queued > 0 {
-            self.leave_to_others(member.slot, Presence::Ready, false);
-            self.follow(member.slot); // its publishers no longer need to wait
+            self.shed_to_members(member.slot, Presence::Ready, false);
+            self.check_queue(member.slot); // its publishers no longer need to wait
         }
     }
 
     /// Gives a member's waiting messages to other members. This applies to groups with another member of at least this
     /// presence. `in_flight` includes unacknowledged messages.
-    fn leave_to_others(&mut self, slot: u32, presence: Presence, in_flight: bool) {
+    fn shed_to_members(&mut self, slot: u32, presence: Presence, in_flight: bool) {
         // The former node of a session that is not settled may have the same messages.
-        let Some(entry) = self.sessions.at(slot).filter(|entry| entry.stay == Stay::Settled) else { return };
-        let granted = entry.session.shared_subscriptions().filter(|granted| self.has(&granted.filter, presence));
+        let Some(entry) = self.sessions.at(slot).filter(|entry| entry.move_state == MoveState::Settled) else { return };
+        let granted = entry.session.shared_subscriptions().filter(|granted| self.has_member(&granted.filter, presence));
         let with_others: Vec<Granted> = granted.cloned().collect();
         if !with_others.is_empty() {
-            let left = self.reclaim(slot, with_others, in_flight);
-            self.pass_on(slot, left);
+            let left = self.take_undelivered(slot, with_others, in_flight);
+            self.reassign(slot, left);
         }
     }
 
     /// Whether a group has a member of at least this presence on any node.
-    pub(super) fn has(&self, group: &str, presence: Presence) -> bool {
+    pub(super) fn has_member(&self, group: &str, presence: Presence) -> bool {
         self.shared.index.groups().has(group, presence, self.shared.forward.up(), !self.is_stopping)
     }
 
@@ -132,45 +132,45 @@ impl Shard {
     }
 
     /// Takes undelivered messages of these subscriptions from the session. `in_flight` includes unacknowledged ones.
-    pub(super) fn reclaim(
+    pub(super) fn take_undelivered(
         &mut self,
         slot: u32,
         granted: impl IntoIterator<Item = Granted>,
         in_flight: bool,
-    ) -> Option<Left> {
+    ) -> Option<Undelivered> {
         let entry = self.sessions.at_mut(slot)?;
         let out = &mut self.out;
         let of = |granted: Granted| (granted.filter, entry.session.reclaim(granted.serial, in_flight, out));
         let of_groups = granted.into_iter().filter(Granted::is_shared).map(of).collect();
-        Some(Left { of_groups, gone: out.changes.drain(..).collect() })
+        Some(Undelivered { by_group: of_groups, removals: out.changes.drain(..).collect() })
     }
 
     /// Reassigns messages to other members and removes them from the stored queue. If the receivers belong to this
     /// worker, both happen in one commit. Otherwise the removal waits for their confirmation. Entries are removed at
     /// once if the session moves, because its new node must not find them. The same applies if the worker stops,
     /// because it would miss the confirmation.
-    pub(super) fn pass_on(&mut self, slot: u32, left: Option<Left>) {
-        let Some(Left { of_groups, gone }) = left else { return };
+    pub(super) fn reassign(&mut self, slot: u32, left: Option<Undelivered>) {
+        let Some(Undelivered { by_group: of_groups, removals: gone }) = left else { return };
         // With replicas, the same commit puts them into the outbox.
         let may_wait = !self.is_stopping && !self.turn.service.is_replicated();
         let entry = self.sessions.at(slot).filter(|entry| !entry.is_departing && may_wait);
         let Some(sid) = entry.and_then(|entry| entry.sid()).filter(|_| !gone.is_empty()) else {
-            self.remove(slot, gone);
-            return self.give_to_others(of_groups, None);
+            self.remove_entries(slot, gone);
+            return self.redispatch_all(of_groups, None);
         };
-        let (count, key) = (gone.len() as u64, self.members.begin_passing(sid, gone));
-        let done = self.on_delivered(move |outcome| Command::PassedOn { key, count, outcome });
-        self.give_to_others(of_groups, Some(&done));
+        let (count, key) = (gone.len() as u64, self.members.begin_reassign(sid, gone));
+        let done = self.on_delivered(move |outcome| Command::Reassigned { key, count, outcome });
+        self.redispatch_all(of_groups, Some(&done));
         if Arc::strong_count(&done) == 1
-            && let Some(gone) = self.members.end_passing(key)
+            && let Some(gone) = self.members.end_reassign(key)
         {
-            self.remove(slot, gone); // all receivers belong to this worker
+            self.remove_entries(slot, gone); // all receivers belong to this worker
         }
     }
 
-    fn give_to_others(&mut self, left: Vec<(Arc<str>, Vec<SharedMessage>)>, done: Option<&Arc<OnDelivered>>) {
+    fn redispatch_all(&mut self, left: Vec<(Arc<str>, Vec<SharedMessage>)>, done: Option<&Arc<OnDelivered>>) {
         for (group, messages) in left {
-            let for_group = ForGroup { group, key: 0, hops: 0, floor: 0 };
+            let for_group = GroupDelivery { group, key: 0, hops: 0, floor: 0 };
             for message in messages {
                 self.redispatch(&message, &for_group, done);
             }
@@ -179,31 +179,31 @@ impl Shard {
 
     /// Other members have the messages. If some could not be stored, all count as lost, because it is unknown which
     /// ones.
-    pub(super) fn passed_on(&mut self, parting: (Sid, u64), count: u64, outcome: Outcome) {
+    pub(super) fn finish_reassign(&mut self, parting: (Sid, u64), count: u64, outcome: Outcome) {
         if outcome.is_refusal() {
-            self.count_not_kept(count);
+            self.count_unstored(count);
         }
-        if let Some(gone) = self.members.end_passing(parting)
-            && let Some(slot) = self.sessions.find_kept(parting.0)
+        if let Some(gone) = self.members.end_reassign(parting)
+            && let Some(slot) = self.sessions.find_by_sid(parting.0)
         {
-            self.remove(slot, gone);
+            self.remove_entries(slot, gone);
         }
     }
 
     /// Removes reassigned messages from the stored queue before another node resumes the session from it.
-    pub(super) fn remove_passing(&mut self, slot: u32) {
+    pub(super) fn remove_reassigned(&mut self, slot: u32) {
         let Some(sid) = self.sessions.at(slot).and_then(Entry::sid) else { return };
-        let gone = self.members.end_all_passing(sid);
-        self.remove(slot, gone);
+        let gone = self.members.end_all_reassigns(sid);
+        self.remove_entries(slot, gone);
     }
 
-    pub(super) fn remove(&mut self, slot: u32, gone: Vec<Change>) {
+    pub(super) fn remove_entries(&mut self, slot: u32, gone: Vec<Change>) {
         self.out.changes.extend(gone);
-        self.note_changes(slot);
+        self.record_changes(slot);
     }
 
     /// Remembers an offline session, if it is a member of a group and has messages.
-    pub(crate) fn note_offline_member(&mut self, slot: u32, lacks_bodies: bool) {
+    pub(crate) fn track_offline_member(&mut self, slot: u32, lacks_bodies: bool) {
         let Some(entry) = self.sessions.at(slot) else { return };
         let (in_flight, _, queued, _) = entry.session.depths();
         if in_flight + queued > 0 {
@@ -216,14 +216,14 @@ impl Shard {
 
     /// Remembers an offline member that has received a message of this group.
     #[cold]
-    pub(super) fn note_offline_message(&mut self, group: &Arc<str>, slot: u32) {
+    pub(super) fn track_offline_message(&mut self, group: &Arc<str>, slot: u32) {
         self.members.add_offline(group, slot, false);
         self.schedule_redistribution(REDISTRIBUTION_INTERVAL);
     }
 
     fn schedule_redistribution(&mut self, millis: u64) {
         if self.members.needs_timer() {
-            self.later(Duration::from_millis(millis), Command::Redistribute);
+            self.schedule(Duration::from_millis(millis), Command::Redistribute);
         }
     }
 
@@ -233,14 +233,14 @@ impl Shard {
         if self.wakeup.runs_timers()
             && !self.is_stopping
             && self.turn.service.is_serving()
-            && self.store_trouble().is_none()
+            && self.store_refusal().is_none()
         {
             is_busy = self.load_member_bodies();
             while work < MAX_WORK_PER_TURN
                 && let Some(group) = self.members.next_group()
             {
                 work += 1;
-                if self.has(&group, Presence::Ready) {
+                if self.has_member(&group, Presence::Ready) {
                     work += self.redistribute_group(&group);
                     is_busy = true;
                 } else if self.shared.index.groups().holders(&group).0 == 0 {
@@ -258,10 +258,10 @@ impl Shard {
 
     /// Starts a task that reads the message bodies of offline members from the store. Returns whether there are any.
     fn load_member_bodies(&mut self) -> bool {
-        let members = self.members.take_unread(&self.sessions, |entry| self.takeovers.is_unsettled(entry));
+        let members = self.members.take_unloaded(&self.sessions, |entry| self.takeovers.is_unsettled(entry));
         let has_any = !members.is_empty();
         if has_any {
-            self.shared.boxes.of(self.worker).start(Task::LoadMembers(members));
+            self.shared.mailboxes.get(self.worker).spawn(Task::LoadMembers(members));
         }
         has_any
     }
@@ -300,9 +300,11 @@ impl Shard {
                 self.members.remove_offline(group, slot);
             }
             if !messages.is_empty() {
-                let left =
-                    Left { of_groups: vec![(group.clone(), messages)], gone: self.out.changes.drain(..).collect() };
-                self.pass_on(slot, Some(left));
+                let left = Undelivered {
+                    by_group: vec![(group.clone(), messages)],
+                    removals: self.out.changes.drain(..).collect(),
+                };
+                self.reassign(slot, Some(left));
                 self.flush_soon();
             }
         }

@@ -39,7 +39,7 @@ pub(crate) mod wills;
 use std::sync::Arc;
 use std::time::Duration;
 
-use brokerd_access::auth::{Identity, Rules};
+use brokerd_access::auth::{Identity, Policy};
 use brokerd_base::metrics::{Counters, Metric};
 use brokerd_base::registry::Service;
 use brokerd_base::router::{OnDelivered, Outcome, PeerSet};
@@ -59,7 +59,7 @@ use crate::worker::parts::group_members::GroupMembers;
 use crate::worker::parts::indexing::Indexing;
 use crate::worker::parts::intake::Intake;
 use crate::worker::parts::outbox::Outbox;
-use crate::worker::parts::outbox::proofs::Proofs;
+use crate::worker::parts::outbox::outbox_receipts::OutboxReceipts;
 use crate::worker::parts::presence::PresenceEvents;
 use crate::worker::parts::rule_runner::RuleRunner;
 use crate::worker::parts::sent_wills::SentWills;
@@ -69,14 +69,14 @@ use crate::worker::parts::takeover::recovered::Recovered;
 use crate::worker::parts::tracer::Tracer;
 use crate::worker::sessions::buffers::BufferPool;
 use crate::worker::sessions::history::History;
-use crate::worker::sessions::offline::Offline;
+use crate::worker::sessions::offline::OfflineCount;
 use crate::worker::sessions::table::Sessions;
 use crate::worker::sessions::timers::Timers;
 use crate::worker::shared::Shared;
 use crate::worker::turn::{Turn, Wakeup};
 
 /// Stale timers that are tolerated, in addition to two timers per session.
-const SLACK: usize = 4096;
+const MAX_STALE_TIMERS: usize = 4096;
 
 pub(crate) struct Shard {
     worker: u16,
@@ -88,7 +88,7 @@ pub(crate) struct Shard {
     /// The current limits, which are lower under memory pressure.
     limits: SessionLimits,
     sessions: Sessions,
-    offline: Offline,
+    offline: OfflineCount,
     timers: Timers,
     turn: Turn,
     wakeup: Wakeup,
@@ -97,7 +97,7 @@ pub(crate) struct Shard {
     out: Outputs,
     buffer_pool: BufferPool,
     /// Whether a session may have work for the sweep.
-    is_stirred: bool,
+    needs_sweep: bool,
     /// Whether all clients are being disconnected. Messages for shared groups then go to peers.
     is_stopping: bool,
     last_sequence: u64,
@@ -111,7 +111,7 @@ pub(crate) struct Shard {
     members: GroupMembers,
     outbox: Outbox,
     presence: PresenceEvents,
-    proofs: Proofs,
+    outbox_receipts: OutboxReceipts,
     recovered: Recovered,
     rule_runner: RuleRunner,
     takeovers: Takeovers,
@@ -121,7 +121,7 @@ pub(crate) struct Shard {
 
 impl Shard {
     pub(crate) fn new(worker: u16, shared: Arc<Shared>, counters: Arc<Counters>, registry: Registry) -> Self {
-        let workers = shared.boxes.iter().len();
+        let workers = shared.mailboxes.iter().len();
         let is_store_shared = shared.store.as_ref().is_some_and(|store| store.caps().is_shared);
         let mut shard = Self {
             worker,
@@ -129,14 +129,14 @@ impl Shard {
             registry,
             limits: shared.settings.session.clone(),
             sessions: Sessions::default(),
-            offline: Offline::new(shared.offline.clone()),
+            offline: OfflineCount::new(shared.offline.clone()),
             timers: Timers::default(),
             turn: Turn::new(workers),
             wakeup: Wakeup::default(),
             journal: Journal::new(is_store_shared, shared.transactions.clone()),
             out: Outputs::default(),
             buffer_pool: BufferPool::default(),
-            is_stirred: false,
+            needs_sweep: false,
             is_stopping: false,
             last_sequence: 0,
             arrivals: Arrivals::default(),
@@ -148,7 +148,7 @@ impl Shard {
             members: GroupMembers::default(),
             outbox: Outbox::new(shared.origin, worker),
             presence: PresenceEvents::new(shared.node.clone()),
-            proofs: Proofs::default(),
+            outbox_receipts: OutboxReceipts::default(),
             recovered: Recovered::default(),
             rule_runner: RuleRunner::new(worker, shared.node.clone(), counters.clone(), shared.traces.clone()),
             takeovers: Takeovers::new(workers),
@@ -157,38 +157,38 @@ impl Shard {
             counters,
             shared,
         };
-        shard.follow_rules();
+        shard.reload_rules();
         shard
     }
 
-    fn create(&mut self, client_id: &Arc<str>, version: Version, identity: Identity, history: History) -> u32 {
+    fn create_session(&mut self, client_id: &Arc<str>, version: Version, identity: Identity, history: History) -> u32 {
         let session = Session::new(client_id.clone(), version, self.sessions.next_incarnation(), self.turn.now);
         self.counters.inc(Metric::SessionCreated);
-        self.insert(session, identity, history)
+        self.insert_session(session, identity, history)
     }
 
-    fn insert(&mut self, mut session: Session, identity: Identity, history: History) -> u32 {
-        self.is_stirred |= !session.is_at_rest();
-        session.tag = self.shared.settings.own_queues.find(session.client_id(), &identity);
+    fn insert_session(&mut self, mut session: Session, identity: Identity, history: History) -> u32 {
+        self.needs_sweep |= !session.is_at_rest();
+        session.tag = self.shared.settings.custom_queues.tag_for(session.client_id(), &identity);
         self.sessions.insert(session, identity, history)
     }
 
     /// Assigns an id to a message that this worker has received from its publisher.
-    fn identify(&mut self, message: &mut Message) {
+    fn assign_id(&mut self, message: &mut Message) {
         self.last_sequence += 1;
         message.id = MessageId { origin: self.shared.origin, worker: self.worker, sequence: self.last_sequence };
     }
 
-    pub(crate) fn later(&self, after: Duration, command: Command) {
+    pub(crate) fn schedule(&self, after: Duration, command: Command) {
         let mail = Mail::Command(Box::new(command));
-        let (boxes, worker) = (self.shared.boxes.clone(), self.worker);
+        let (boxes, worker) = (self.shared.mailboxes.clone(), self.worker);
         drop(self.runtime.spawn(brokerd_base::boxed(async move {
             tokio::time::sleep(after).await;
-            boxes.of(worker).post(mail);
+            boxes.get(worker).post(mail);
         })));
     }
 
-    fn note_dirty(&mut self, slot: u32) {
+    fn mark_dirty(&mut self, slot: u32) {
         let Some(entry) = self.sessions.at_mut(slot) else {
             return;
         };
@@ -200,7 +200,7 @@ impl Shard {
     }
 
     const fn flush_soon(&mut self) {
-        self.turn.steps += 1;
+        self.turn.flush_requests += 1;
     }
 
     pub(crate) fn refresh_now(&mut self) {
@@ -210,11 +210,11 @@ impl Shard {
     /// Starts a turn by reading which peers are in sync. This must follow the socket read that brought the packets. A
     /// suspended node then sees that its leases have expired, before it uses old routes (cluster-traps 1).
     pub(crate) fn begin_turn(&mut self) {
-        self.turn.watch.start();
+        self.turn.stopwatch.start();
         self.turn.up = self.shared.forward.up();
         let held = self.shared.forward.held();
-        self.turn.living = held.iter().fold(self.turn.up, PeerSet::without);
-        self.turn.away = self.shared.forward.away();
+        self.turn.alive = held.iter().fold(self.turn.up, PeerSet::without);
+        self.turn.down = self.shared.forward.away();
         self.turn.is_logging = self.shared.forward.is_logging();
         self.turn.flood = if self.turn.up.is_empty() { PeerSet::default() } else { self.shared.forward.flood() };
         if self.shared.settings.has_replicas {
@@ -225,7 +225,7 @@ impl Shard {
 
     /// Sets the session's timer, unless an earlier one is set. So keep alives need one timer per period, not one per
     /// packet.
-    fn arm(&mut self, slot: u32) {
+    fn arm_timer(&mut self, slot: u32) {
         // The new owner handles the timeouts of a departing session. A timer here would remain overdue forever.
         let Some(entry) = self.sessions.at_mut(slot).filter(|entry| !entry.is_moving()) else {
             return;
@@ -233,8 +233,8 @@ impl Shard {
         let Some(next) = entry.session.next_timeout() else {
             return;
         };
-        if next < entry.armed {
-            entry.armed = next;
+        if next < entry.timer_at {
+            entry.timer_at = next;
             let session = entry.handle(slot);
             self.timers.set(next, session);
         }
@@ -243,7 +243,7 @@ impl Shard {
     /// Removes stale timers once they are the majority. Otherwise a client that reconnects repeatedly with a long keep
     /// alive could fill the heap.
     fn sweep_timers(&mut self) {
-        if self.timers.len() >= 2 * self.sessions.len() + SLACK {
+        if self.timers.len() >= 2 * self.sessions.len() + MAX_STALE_TIMERS {
             self.drop_stale_timers();
         }
     }
@@ -255,29 +255,29 @@ impl Shard {
 
     fn drop_stale_timers(&mut self) {
         let sessions = &self.sessions;
-        self.timers.retain(|at, session| sessions.get(session).is_some_and(|entry| entry.armed == at));
+        self.timers.retain(|at, session| sessions.get(session).is_some_and(|entry| entry.timer_at == at));
     }
 
     /// A worker never waits: a task does the work, and sends the result to its mailbox.
     fn spawn(&self, work: impl Future<Output = Command> + Send + 'static) {
-        let (boxes, worker) = (self.shared.boxes.clone(), self.worker);
-        drop(self.runtime.spawn(brokerd_base::boxed(async move { boxes.of(worker).send(work.await) })));
+        let (boxes, worker) = (self.shared.mailboxes.clone(), self.worker);
+        drop(self.runtime.spawn(brokerd_base::boxed(async move { boxes.get(worker).send(work.await) })));
     }
 
     /// Sends this worker a command once all receivers of a delivery have answered.
     fn on_delivered(&self, command: impl FnOnce(Outcome) -> Command + Send + Sync + 'static) -> Arc<OnDelivered> {
-        let (boxes, worker) = (self.shared.boxes.clone(), self.worker);
-        OnDelivered::patient(move |outcome| boxes.of(worker).send(command(outcome)))
+        let (boxes, worker) = (self.shared.mailboxes.clone(), self.worker);
+        OnDelivered::patient(move |outcome| boxes.get(worker).send(command(outcome)))
     }
 
-    pub(crate) fn follow_rules(&mut self) {
-        let needs_events = self.rule_runner.follow(self.shared.rulebook.active());
-        self.presence.turn_on_if(needs_events || self.shared.settings.presence);
+    pub(crate) fn reload_rules(&mut self) {
+        let needs_events = self.rule_runner.set_rules(self.shared.rulebook.active());
+        self.presence.enable_if(needs_events || self.shared.settings.presence);
     }
 
     pub(crate) fn log(&self) -> ClientLog<'_> {
         let Self { sessions, shared, limits, tracer, .. } = self;
-        let Shared { settings, refusals: log_limits, repeats, access, time, .. } = &**shared;
+        let Shared { settings, log_limits, repeats, access, time, .. } = &**shared;
         ClientLog {
             sessions,
             settings,
@@ -316,7 +316,7 @@ impl Shard {
         &self.sessions
     }
 
-    pub(crate) const fn policy(&self) -> &Arc<Rules> {
+    pub(crate) const fn policy(&self) -> &Arc<Policy> {
         self.authorizer.policy()
     }
 

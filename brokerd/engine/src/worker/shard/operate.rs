@@ -3,9 +3,9 @@
 use std::num::NonZeroU32;
 use std::sync::Arc;
 
-use brokerd_access::auth::Decisions;
+use brokerd_access::auth::DecisionCache;
 use brokerd_base::metrics::Metric;
-use brokerd_base::retain::What;
+use brokerd_base::retain::Content;
 use brokerd_base::router::Outcome;
 use brokerd_base::trace::sampler::{Samples, TooManyWatches};
 use mqtt::packet::{Subscription, SubscriptionOptions};
@@ -34,7 +34,7 @@ pub struct Redirect {
     pub references: Vec<String>,
 }
 
-pub(crate) struct Removed {
+pub(crate) struct RemovedRetained {
     pub(crate) ops: Vec<Op>,
     pub(crate) next: Option<String>,
     pub(crate) store: Option<Arc<Store>>,
@@ -47,29 +47,29 @@ impl Shard {
         let slow_qos0 = self.limits.queue.slow_qos0; // off under memory pressure
         self.limits = new.settings.session.clone();
         self.limits.queue.slow_qos0 = slow_qos0;
-        self.intake.partials.lock().most = new.settings.max_partial_bytes / new.boxes.iter().len();
+        self.intake.partials.lock().max_bytes = new.settings.max_partial_bytes / new.mailboxes.iter().len();
         // The tags are indexes into the table, so they must change in the same step as the table.
-        for client_id in old.settings.own_queues.client_ids().chain(new.settings.own_queues.client_ids()) {
+        for client_id in old.settings.custom_queues.client_ids().chain(new.settings.custom_queues.client_ids()) {
             if let Some(slot) = self.sessions.find(client_id) {
-                self.retag(slot);
+                self.update_queue_tag(slot);
             }
         }
     }
 
-    fn retag(&mut self, slot: u32) {
-        let (Some(entry), queues) = (self.sessions.at_mut(slot), &self.shared.settings.own_queues) else { return };
-        entry.session.tag = queues.find(entry.session.client_id(), &entry.identity);
-        if entry.own_queue() == 0 {
-            return self.accept_again(slot);
+    fn update_queue_tag(&mut self, slot: u32) {
+        let (Some(entry), queues) = (self.sessions.at_mut(slot), &self.shared.settings.custom_queues) else { return };
+        entry.session.tag = queues.tag_for(entry.session.client_id(), &entry.identity);
+        if entry.queue_tag() == 0 {
+            return self.end_refusing(slot);
         }
-        if !queues.at(entry.own_queue()).queue.refuses(entry.session.depths().3) {
-            self.accept_again(slot);
+        if !queues.limits_at(entry.queue_tag()).queue.refuses(entry.session.depths().3) {
+            self.end_refusing(slot);
         }
-        self.caught_up(slot); // no publisher waits for a client with its own queue
-        self.follow_own_queue(slot);
+        self.end_backlog(slot); // no publisher waits for a client with its own queue
+        self.check_custom_queue(slot);
     }
 
-    pub(crate) fn follow_listeners(&mut self, place: u32) -> (Option<u32>, u64) {
+    pub(crate) fn reload_listeners(&mut self, place: u32) -> (Option<u32>, u64) {
         self.begin_turn();
         let (mut slots, mut closed) = (Vec::new(), 0);
         let next = self.sessions.walk(place, LISTENER_PAGE_SIZE, |slot, _| slots.push(slot));
@@ -81,7 +81,7 @@ impl Shard {
             let Some(conn) = &mut entry.conn else { continue };
             conn.connected.follow_reload();
             if self.authorizer.policy().needs_login(&entry.identity, conn.connected.allows_anonymous()) {
-                self.say_and_drop(slot, ReasonCode::NotAuthorized);
+                self.disconnect(slot, ReasonCode::NotAuthorized);
                 closed += 1;
             }
         }
@@ -89,13 +89,13 @@ impl Shard {
     }
 
     /// Returns how many clients were disconnected, and the slot to continue from.
-    pub(crate) fn send_away(&mut self, from: u32, at_most: usize, to: &Redirect) -> (usize, u32) {
+    pub(crate) fn redirect_clients(&mut self, from: u32, at_most: usize, to: &Redirect) -> (usize, u32) {
         if at_most == 0 {
             return (0, from);
         }
         self.begin_turn();
         let (mut slots, mut looked, mut next) = (Vec::new(), 0, 0);
-        for at in from..self.sessions.places() {
+        for at in from..self.sessions.slot_count() {
             if slots.len() == at_most || looked == SCAN_LIMIT {
                 next = at;
                 break;
@@ -116,8 +116,8 @@ impl Shard {
     fn redirect_client(&mut self, slot: u32, to: &Redirect) {
         let Some(entry) = self.sessions.at_mut(slot) else { return };
         let Some(conn) = &mut entry.conn else { return };
-        conn.drop_held();
-        if entry.session.version() == Version::V5 && !conn.is_unanswered() {
+        conn.drop_held_output();
+        if entry.session.version() == Version::V5 && !conn.lacks_connack() {
             let reference = to.references.get(slot as usize % to.references.len().max(1)).map(String::as_str);
             self.counters.inc(Metric::DisconnectSent);
             self.counters.inc(Metric::PacketsSent);
@@ -130,7 +130,12 @@ impl Shard {
         self.close(slot, Closing::Redirected);
     }
 
-    pub(crate) fn remove_retained(&mut self, filter: Option<&str>, after: Option<&str>, limit: usize) -> Removed {
+    pub(crate) fn remove_retained(
+        &mut self,
+        filter: Option<&str>,
+        after: Option<&str>,
+        limit: usize,
+    ) -> RemovedRetained {
         self.refresh_now();
         let (retained, now) = (&self.shared.retained, self.turn.now);
         let page = match filter {
@@ -143,31 +148,33 @@ impl Shard {
             // when they compare retained messages.
             let mut deletion = Message::new(message.topic(), &[], &[]);
             deletion.id.origin = self.shared.origin;
-            let set = retained.set_at(Arc::new(deletion), |floor| self.shared.hybrid.above(floor));
+            let set = retained.set_at(Arc::new(deletion), |floor| self.shared.hybrid_clock.above(floor));
             let Ok((stamp, what)) = set else { continue };
             let (topic, stamp) = (message.topic().into(), Stamp { hlc: stamp.hlc, node: stamp.node });
             ops.push(match what {
-                What::Deleted => Op::PutRetained { topic, stamp, message: None, expires_at: None },
+                Content::Deleted => Op::PutRetained { topic, stamp, message: None, expires_at: None },
                 _ => Op::DropRetained { topic, stamp },
             });
         }
-        Removed { ops, next: page.next, store: self.shared.store.clone() }
+        RemovedRetained { ops, next: page.next, store: self.shared.store.clone() }
     }
 
     pub(crate) fn enqueue(&mut self, slot: u32, messages: Vec<Message>) -> Option<oneshot::Receiver<bool>> {
         self.begin_turn();
-        if self.store_trouble().is_some() || self.sessions.at(slot)?.is_moving() {
+        if self.store_refusal().is_some() || self.sessions.at(slot)?.is_moving() {
             return None;
         }
         for mut message in messages {
-            self.identify(&mut message);
+            self.assign_id(&mut message);
             let (message, qos, subscription_ids) = (Arc::new(message), Qos::AtLeastOnce, Box::default());
             let delivery = Delivery { message, qos, retain: false, subscription_ids, shared: None };
             self.step(slot, |session, limits, now, out| session.deliver(&delivery, limits, now, out));
         }
         let (told, stored) = oneshot::channel();
         if self.shared.store.is_some() {
-            let ticket = self.turn.wait(self.worker, Waiting::Published { told, remaining: 1, worst: Outcome::Done });
+            let ticket = self
+                .turn
+                .add_waiter(self.worker, Waiting::Operator { result_tx: told, remaining: 1, worst: Outcome::Done });
             self.confirm_with_batch(Some(ticket));
         } else {
             let _ = told.send(true); // the receiver is right here
@@ -180,17 +187,17 @@ impl Shard {
         let was_stopping = std::mem::replace(&mut self.is_stopping, true);
         let is_client = |slot: &u32| self.sessions.at(*slot).is_some_and(|it| it.conn.is_some() && !it.is_bridge());
         for slot in self.sessions.slots().filter(is_client).collect::<Vec<_>>() {
-            self.say_and_drop(slot, ReasonCode::ServerShuttingDown);
+            self.disconnect(slot, ReasonCode::ServerShuttingDown);
         }
         self.is_stopping = was_stopping;
     }
 
     /// Pauses all connections for an import. The timers that end these pauses are due at once, but wait for the import.
     pub(crate) fn stop_reading(&mut self) {
-        for slot in self.sessions.slots_where(|entry| entry.conn.as_ref().is_some_and(|conn| !conn.is_paced)) {
+        for slot in self.sessions.slots_where(|entry| entry.conn.as_ref().is_some_and(|conn| !conn.is_rate_limited)) {
             let Some(entry) = self.sessions.at_mut(slot) else { continue };
-            entry.conn.iter_mut().for_each(|conn| conn.is_paced = true);
-            self.intake.paced.until.set(self.turn.now, entry.handle(slot));
+            entry.conn.iter_mut().for_each(|conn| conn.is_rate_limited = true);
+            self.intake.rate_limits.resume_timers.set(self.turn.now, entry.handle(slot));
         }
     }
 
@@ -198,12 +205,12 @@ impl Shard {
         self.begin_turn();
         let Some(entry) = self.sessions.at(slot) else { return 0 };
         let (clock, all, is_offline) = (self.shared.clock(), messages.len(), entry.conn.is_none());
-        let mut deliveries: Vec<_> = messages.into_iter().map(|stored| records::delivery(stored, clock)).collect();
+        let mut deliveries: Vec<_> = messages.into_iter().map(|stored| records::to_delivery(stored, clock)).collect();
         deliveries.retain_mut(|delivery| entry.is_bridge() || assign_subscriptions(delivery, &entry.session));
         for metric in [Metric::DeliveryDropped, Metric::DeliveryDroppedForbidden] {
             self.counters.add(metric, (all - deliveries.len()) as u64);
         }
-        deliveries.iter_mut().for_each(|delivery| self.identify(Arc::make_mut(&mut delivery.message)));
+        deliveries.iter_mut().for_each(|delivery| self.assign_id(Arc::make_mut(&mut delivery.message)));
         self.step(slot, |session, limits, now, out| {
             // Each of the two queues was within its limits, and the client could not take messages meanwhile.
             let mut limits = limits.clone();
@@ -212,7 +219,7 @@ impl Shard {
             out.fills = true;
         });
         if is_offline {
-            self.note_offline_member(slot, false);
+            self.track_offline_member(slot, false);
         }
         deliveries.len() as u64
     }
@@ -231,7 +238,7 @@ impl Shard {
     /// The number of sessions, and of those without a connection.
     pub(crate) fn count_sessions(&self, with_bridges: bool) -> (u64, u64) {
         let hidden = || self.sessions.bridges().filter(|_| !with_bridges);
-        let offline = self.offline.here().saturating_sub(hidden().filter(|entry| entry.conn.is_none()).count());
+        let offline = self.offline.local().saturating_sub(hidden().filter(|entry| entry.conn.is_none()).count());
         ((self.sessions.len() - hidden().count()) as u64, offline as u64)
     }
 
@@ -241,7 +248,7 @@ impl Shard {
         slot: u32,
         filter: &str,
         qos: Qos,
-        decisions: Option<Decisions>,
+        decisions: Option<DecisionCache>,
     ) -> Result<(), &'static str> {
         self.begin_turn();
         let shared = self.shared.clone();
@@ -252,7 +259,7 @@ impl Shard {
             entry.session.set_on_hold(true);
             let (epoch, serials) =
                 (entry.epoch, requested.iter().flat_map(|it| &it.outcome).map(|it| it.serial).collect());
-            self.make_live(slot, epoch, None, requested, serials);
+            self.activate_subscriptions(slot, epoch, None, requested, serials);
             self.claim_exclusives(slot);
             self.begin_review(slot);
             return Ok(());
@@ -260,7 +267,7 @@ impl Shard {
         self.authorizer.set_operator_answers(decisions);
         self.subscribe(slot, None, requested);
         self.authorizer.set_operator_answers(None);
-        let is_there = self.subscribed(slot, filter).is_some();
+        let is_there = self.find_subscription(slot, filter).is_some();
         if is_there {
             Ok(())
         } else {
@@ -269,7 +276,7 @@ impl Shard {
     }
 
     pub(crate) fn unsubscribe_for_operator(&mut self, slot: u32, filter: &str) -> bool {
-        let Some(granted) = self.subscribed(slot, filter) else { return false };
+        let Some(granted) = self.find_subscription(slot, filter) else { return false };
         self.begin_turn();
         if let Some(entry) = self.sessions.at_mut(slot) {
             entry.session.forget_subscription(&granted.filter);

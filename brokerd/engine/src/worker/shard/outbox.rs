@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use brokerd_base::metrics::Metric;
 use brokerd_base::registry::{Service, group_hash, is_from_outbox, is_sent_once};
-use brokerd_base::router::{Chosen, ForGroup, Mailboxes, OnDelivered, Outcome, Ticket};
+use brokerd_base::router::{GroupDelivery, GroupTarget, Mailboxes, OnDelivered, Outcome, Ticket};
 use mqtt::message::SharedMessage;
 use mqtt::{MessageId, Qos};
 
@@ -25,19 +25,19 @@ impl Shard {
     fn full_peers(&self, topic: &str) -> Option<brokerd_base::router::PeerSet> {
         let mut matches = brokerd_base::router::Matches::default();
         self.shared.index.matches(topic, &mut matches);
-        let peers = matches.remote.union(self.shared.index.groups().sole_peers(topic, self.turn.living));
+        let peers = matches.remote.union(self.shared.index.groups().sole_peers(topic, self.turn.alive));
         self.shared.forward.is_any_congested(peers).then_some(peers)
     }
 
     /// Whether a message has to go through the outbox.
-    pub(super) fn must_queue(&self, message: &SharedMessage) -> bool {
+    pub(super) fn needs_outbox(&self, message: &SharedMessage) -> bool {
         let must_wait = !self.turn.may_route || self.outbox.has_waiting() && !self.is_stopping;
         message.qos != Qos::AtMostOnce && (must_wait || needs_commit(message))
     }
 
     /// Takes a message in place of [`Shard::route`]. `ticket` is settled when all receivers have it.
     #[inline(never)]
-    pub(super) fn queue(
+    pub(super) fn route_via_outbox(
         &mut self,
         message: &SharedMessage,
         retained_at: u64,
@@ -49,7 +49,9 @@ impl Shard {
         self.counters.add(Metric::OutboxFull, is_full.into());
         if is_full && !is_stored && self.turn.service == Service::Refusing {
             // A will or an event has no publisher that could be paused, and the quorum may be lost for days.
-            self.shared.boxes.settled(self.worker, ticket.iter().map(|ticket| (ticket.token, Outcome::Full)).collect());
+            self.shared
+                .mailboxes
+                .settled(self.worker, ticket.iter().map(|ticket| (ticket.token, Outcome::Full)).collect());
             return Routed { ticket, ..Routed::default() };
         }
         let receivers =
@@ -63,37 +65,42 @@ impl Shard {
         if self.shared.forward.is_congested()
             && let Some(peers) = self.full_peers(message.topic())
         {
-            self.pause_feeder(from, peers);
+            self.pause_for_peers(from, peers);
         } else if self.outbox.is_full() {
             self.backpressure.set_to_pause(from);
         }
-        Routed { ticket, is_all_here: is_stored, is_in_outbox: is_stored }
+        Routed { ticket, is_all_local: is_stored, is_in_outbox: is_stored }
     }
 
     /// Like [`Self::route_via_outbox`], but commits the message in this turn, whatever its QoS.
-    pub(super) fn queue_stored(&mut self, message: &SharedMessage, retained_at: u64, ticket: Option<Ticket>) -> Routed {
+    pub(super) fn store_in_outbox(
+        &mut self,
+        message: &SharedMessage,
+        retained_at: u64,
+        ticket: Option<Ticket>,
+    ) -> Routed {
         let row = self.store_row(message, Receivers::All { retained_at, from: None, publisher: None, ticket });
         self.outbox.push(row);
-        Routed { ticket, is_all_here: true, is_in_outbox: true }
+        Routed { ticket, is_all_local: true, is_in_outbox: true }
     }
 
     /// Takes a message for another member of a group. With `moving`, it first waits until that session has moved.
     pub(super) fn queue_for_group(
         &mut self,
         message: &SharedMessage,
-        for_group: &ForGroup,
+        for_group: &GroupDelivery,
         moving: Option<SessionHandle>,
         done: Option<&Arc<OnDelivered>>,
     ) {
-        self.note_receipt(message, for_group);
+        self.record_group_receipt(message, for_group);
         let hops = if moving.is_some() { 0 } else { for_group.hops };
-        let row = self.store_row(message, Receivers::Group(ForGroup { hops, ..for_group.clone() }));
-        self.receipt(done.cloned());
+        let row = self.store_row(message, Receivers::Group(GroupDelivery { hops, ..for_group.clone() }));
+        self.confirm_after_commit(done.cloned());
         match moving {
             None => self.outbox.push(row),
             Some(session) => {
                 if !self.outbox.has_parked() {
-                    self.later(PARKING_INTERVAL, Command::Unpark);
+                    self.schedule(PARKING_INTERVAL, Command::Unpark);
                 }
                 self.outbox.park(session, row);
             }
@@ -103,7 +110,7 @@ impl Shard {
     /// Takes a will or last event that this node has held for a failed node, which may have sent it to some nodes only.
     /// Returns whether this node has received it. The message then goes to the other nodes, which drop duplicates.
     pub(super) fn complete_broadcast(&mut self, message: &mqtt::Message) -> bool {
-        let has_seen = self.turn.service.is_replicated() && self.shared.elsewhere.has_seen(message.id);
+        let has_seen = self.turn.service.is_replicated() && self.shared.cluster.has_seen(message.id);
         if has_seen {
             self.outbox.push(Row { message: Arc::new(message.clone()), receivers: Receivers::Peers, batch: None });
             self.route_outbox();
@@ -114,20 +121,20 @@ impl Shard {
     pub(super) fn unpark(&mut self) {
         self.outbox.unpark(|member| self.sessions.get(member).is_none_or(|entry| !entry.is_moving()));
         if self.outbox.has_parked() {
-            self.later(PARKING_INTERVAL, Command::Unpark);
+            self.schedule(PARKING_INTERVAL, Command::Unpark);
         }
         self.route_outbox();
     }
 
     fn store_row(&mut self, message: &SharedMessage, receivers: Receivers) -> Row {
         let (row, put) = self.outbox.store(message, receivers, self.journal.last() + 1, self.shared.clock());
-        self.note(put);
+        self.push_op(put);
         row
     }
 
     /// Routes the messages whose commit has been answered, unless the node is paused.
     pub(super) fn route_outbox(&mut self) {
-        self.outbox.close_deleted(|batch| self.journal.has_answered(batch));
+        self.outbox.forget_deleted(|batch| self.journal.has_answered(batch));
         if !self.outbox.has_waiting() {
             return;
         }
@@ -146,29 +153,37 @@ impl Shard {
 
     fn route_row(&mut self, Row { mut message, receivers, batch }: Row) {
         if batch.is_none() && !is_sent_once(message.id) {
-            self.identify(Arc::make_mut(&mut message)); // later messages have overtaken its number
+            self.assign_id(Arc::make_mut(&mut message)); // later messages have overtaken its number
         }
         let id = message.id;
         match receivers {
             Receivers::Peers => {
-                wills::repeat_for_recovered(&self.shared.boxes, &message);
-                self.hand_to_peers(&message, 0, self.turn.up, None, None, |_, _| None);
+                wills::redeliver_to_recovered(&self.shared.mailboxes, &message);
+                self.send_to_peers(&message, 0, self.turn.up, None, None, |_, _| None);
             }
-            Receivers::All { ticket, .. } if !self.shared.elsewhere.is_current(id) => {
-                self.shared.boxes.settled(self.worker, ticket.iter().map(|it| (it.token, Outcome::Done)).collect());
+            Receivers::All { ticket, .. } if !self.shared.cluster.is_current(id) => {
+                self.shared.mailboxes.settled(self.worker, ticket.iter().map(|it| (it.token, Outcome::Done)).collect());
             }
             Receivers::Group(for_group) => {
                 let done = self.on_delivered(move |outcome| Command::SettleGroupRow(id, outcome));
-                self.choose_again(&message, &ForGroup { floor: self.outbox.floor(), ..for_group }, Some(&done));
+                self.choose_other_member(
+                    &message,
+                    &GroupDelivery { floor: self.outbox.floor(), ..for_group },
+                    Some(&done),
+                );
             }
             Receivers::All { retained_at, from, publisher, ticket } => {
                 let from = from.filter(|from| self.sessions.get(*from).is_some()).map(|from| from.slot);
                 let wait = |shard: &mut Self, remaining| {
-                    Some(shard.turn.wait(shard.worker, Waiting::Outbox { id, ticket, remaining, worst: Outcome::Done }))
+                    Some(
+                        shard
+                            .turn
+                            .add_waiter(shard.worker, Waiting::Outbox { id, ticket, remaining, worst: Outcome::Done }),
+                    )
                 };
                 let routed = self.route_now(&message, message.topic(), retained_at, from, publisher, wait);
                 if batch.is_some() {
-                    self.hear_one(id);
+                    self.advance_watermark(id);
                 }
                 if routed.ticket.is_none() {
                     self.settle_row(id);
@@ -181,27 +196,32 @@ impl Shard {
     /// Deletes a row after all receivers have answered.
     pub(super) fn settle_row(&mut self, id: MessageId) {
         if let Some(deletion) = self.outbox.settle(id, self.journal.last() + 1) {
-            self.note(deletion);
+            self.push_op(deletion);
         }
     }
 
     /// Refuses the waiting messages that `is_refused` selects.
     pub(super) fn refuse_rows(&mut self, is_refused: impl Fn(&Row) -> bool) {
         let refused = self.outbox.refuse(is_refused).iter().map(|ticket| (ticket.token, Outcome::Full)).collect();
-        self.shared.boxes.settled(self.worker, refused);
+        self.shared.mailboxes.settled(self.worker, refused);
         self.resume_paused();
     }
 
     /// Records that a group has received a message. The commit of the delivery contains the receipt.
-    pub(super) fn note_receipt(&mut self, message: &SharedMessage, for_group: &ForGroup) {
+    pub(super) fn record_group_receipt(&mut self, message: &SharedMessage, for_group: &GroupDelivery) {
         if message.qos == Qos::ExactlyOnce && is_from_outbox(message.id) {
-            self.proofs.add_receipt(message.id, group_hash(&for_group.group), for_group.floor, &mut self.journal.ops);
+            self.outbox_receipts.add_receipt(
+                message.id,
+                group_hash(&for_group.group),
+                for_group.floor,
+                &mut self.journal.ops,
+            );
             self.flush_soon();
         }
     }
 
     /// Why the node cannot take a message at QoS 1 or 2 for this topic now.
-    pub(super) fn cluster_trouble(&self, topic: &str) -> Option<mqtt::ReasonCode> {
+    pub(super) fn cluster_refusal(&self, topic: &str) -> Option<mqtt::ReasonCode> {
         match self.turn.service {
             Service::Refusing => Some(mqtt::ReasonCode::ImplementationSpecificError),
             Service::Degraded if self.may_concern_offline_store(topic) => Some(mqtt::ReasonCode::QuotaExceeded),
@@ -210,9 +230,9 @@ impl Shard {
     }
 
     #[cold]
-    pub(super) fn keep_for_offline_store(&mut self, message: &SharedMessage, publisher: u64, served: &[Chosen]) {
-        match self.outbox.keep_missed(message, publisher, served, self.shared.clock()) {
-            Some(put) => self.note(put),
+    pub(super) fn keep_for_offline_store(&mut self, message: &SharedMessage, publisher: u64, served: &[GroupTarget]) {
+        match self.outbox.record_missed(message, publisher, served, self.shared.clock()) {
+            Some(put) => self.push_op(put),
             None => self.counters.inc(Metric::DroppedPeerDown),
         }
     }
@@ -221,9 +241,10 @@ impl Shard {
         let Some(offline) = self.shared.forward.offline() else { return true };
         let (mut matches, groups) = (brokerd_base::router::Matches::default(), self.shared.index.groups());
         self.shared.index.matches(topic, &mut matches);
-        let terms = |peers, here| brokerd_base::router::Terms { topic, key: 0, peers, here };
+        let terms = |peers, here| brokerd_base::router::Selection { topic, key: 0, peers, here };
         groups.choose(&terms(offline, false), &mut matches.shared);
-        let has_no_other = |chosen: &Chosen| groups.choose_in(&chosen.group, &terms(self.turn.living, true)).is_none();
+        let has_no_other =
+            |chosen: &GroupTarget| groups.choose_in(&chosen.group, &terms(self.turn.alive, true)).is_none();
         !matches.remote.intersection(offline).is_empty() || matches.shared.iter().any(has_no_other)
     }
 }

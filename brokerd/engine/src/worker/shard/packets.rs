@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use brokerd_access::auth::{Conversation, Credentials, Identity, Standing, Step};
+use brokerd_access::auth::{Conversation, Credentials, Identity, LoginStatus, Step};
 use brokerd_base::metrics::Metric;
 use brokerd_base::registry::Epoch;
 use mqtt::packet::{AckKind, Packet};
@@ -11,17 +11,17 @@ use tokio::time::timeout;
 
 use crate::worker::mailbox::command::Command;
 use crate::worker::sessions::table::SessionHandle;
-use crate::worker::settings::rewrite::Who;
+use crate::worker::settings::rewrite::ClientNames;
 use crate::worker::shard::Shard;
 
 impl Shard {
     fn handle_packet(&mut self, slot: u32, packet: Packet<'_>) {
         self.count_packet(&packet);
         self.step(slot, |session, limits, now, out| session.packet(packet, limits, now, out));
-        self.carry_out(slot);
+        self.handle_events(slot);
     }
 
-    pub(super) fn carry_out(&mut self, slot: u32) {
+    pub(super) fn handle_events(&mut self, slot: u32) {
         let mut events = std::mem::take(&mut self.out.events);
         for event in events.drain(..) {
             match event {
@@ -31,7 +31,7 @@ impl Shard {
                 Event::Unsubscribe(gone) => self.unsubscribe(slot, &gone),
                 Event::UnsubscribeLong(long) => self.unsubscribe_long(slot, long),
                 Event::Authenticate { begins, data } => self.authenticate(slot, begins, data),
-                Event::Close(Closing::Violation(violation)) => self.violated(slot, violation, &[]),
+                Event::Close(Closing::Violation(violation)) => self.handle_violation(slot, violation, &[]),
                 Event::Close(closing) => self.close(slot, closing),
             }
         }
@@ -61,16 +61,16 @@ impl Shard {
     }
 
     /// Rewrites topics before the session processes the packet.
-    pub(super) fn packet(&mut self, slot: u32, packet: Packet<'_>) {
+    pub(super) fn rewrite_and_handle(&mut self, slot: u32, packet: Packet<'_>) {
         if self.shared.rewrite.is_empty() {
             return self.handle_packet(slot, packet);
         }
         let (shared, client_id) = (self.shared.clone(), self.sessions.client_id(slot));
         let username = self.sessions.at(slot).and_then(|entry| entry.username().map(str::to_owned));
-        let who = Who { client_id: &client_id, username: username.as_deref() };
+        let who = ClientNames { client_id: &client_id, username: username.as_deref() };
         let (rewrite, mut bytes) = (&shared.rewrite, Vec::new());
         match packet {
-            Packet::Publish(publish) => match rewrite.name(publish.topic, who) {
+            Packet::Publish(publish) => match rewrite.topic(publish.topic, who) {
                 Some(topic) => {
                     self.handle_packet(slot, Packet::Publish(mqtt::packet::Publish { topic: &topic, ..publish }))
                 }
@@ -107,18 +107,18 @@ impl Shard {
         };
         let (session, epoch) = (entry.handle(slot), entry.epoch);
         let Some(mut conversation) = conversation else {
-            return self.answered(slot, Verdict::Failure);
+            return self.apply_auth_verdict(slot, Verdict::Failure);
         };
         let limit = Duration::from_millis(shared.settings.session.auth_timeout);
         // Only one task per connection, because a further AUTH before the answer is a protocol error.
         self.spawn(async move {
             let step = timeout(limit, conversation.step(data.as_deref())).await.unwrap_or(Step::Failure);
-            Command::Authenticated(session, epoch, conversation, Box::new(step))
+            Command::AuthStep(session, epoch, conversation, Box::new(step))
         });
-        self.arm(slot);
+        self.arm_timer(slot);
     }
 
-    pub(super) fn mechanism_said(
+    pub(super) fn handle_auth_step(
         &mut self,
         session: SessionHandle,
         epoch: Epoch,
@@ -140,7 +140,7 @@ impl Shard {
                 let mut identity = Identity::proven(proven, entry.identity.ip());
                 self.authorizer.policy().add_client_rules(entry.session.client_id(), &mut identity);
                 // The identity may have been revoked while the mechanism was working.
-                if self.authorizer.policy().standing(entry.session.client_id(), &identity) == Standing::Stands {
+                if self.authorizer.policy().standing(entry.session.client_id(), &identity) == LoginStatus::Stands {
                     entry.identity = identity; // the previous token or certificate may expire now
                     self.set_quota(session.slot);
                     self.begin_review(session.slot);
@@ -151,16 +151,16 @@ impl Shard {
             }
             Step::Success { .. } | Step::Proven { .. } | Step::Failure | Step::Denied(_) => Verdict::Failure,
         };
-        self.answered(session.slot, verdict);
+        self.apply_auth_verdict(session.slot, verdict);
     }
 
-    pub(super) fn answered(&mut self, slot: u32, verdict: Verdict) {
+    pub(super) fn apply_auth_verdict(&mut self, slot: u32, verdict: Verdict) {
         self.counters.inc(match &verdict {
             Verdict::Continue(_) => Metric::AuthSent,
             Verdict::Success(_) => Metric::AuthenticationSuccess,
             Verdict::Failure => Metric::AuthenticationFailure,
         });
         self.step(slot, |session, _, _, out| session.authenticated(verdict, out));
-        self.carry_out(slot);
+        self.handle_events(slot);
     }
 }

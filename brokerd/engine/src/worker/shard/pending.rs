@@ -4,7 +4,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use brokerd_access::auth::{Decisions, Identity};
+use brokerd_access::auth::{DecisionCache, Identity};
 use brokerd_base::metrics::Metric;
 use brokerd_base::registry::delayed_id;
 use mqtt::codec::Framed;
@@ -12,11 +12,13 @@ use mqtt::packet::{Packet, Publish};
 use mqtt::session::{Closing, Event, Outputs};
 use mqtt::{Qos, ReasonCode, codec};
 
-use crate::worker::mailbox::command::{Command, Purpose, Resume};
-use crate::worker::parts::authorizer::pending::{Key, Kind, MAX_BYTES, MAX_PENDING_PER_TURN, Next, Publication};
+use crate::worker::mailbox::command::{AfterAuthz, Command, QueryPurpose};
+use crate::worker::parts::authorizer::pending::{
+    MAX_BYTES, MAX_PENDING_PER_TURN, NextStep, PendingKind, PendingPublish, QueueKey,
+};
 use crate::worker::parts::delayed::DelayedMessage;
 use crate::worker::sessions::connection::Conn;
-use crate::worker::settings::rewrite::Who;
+use crate::worker::settings::rewrite::ClientNames;
 use crate::worker::shard::Shard;
 
 const RETRY_DELAY: Duration = Duration::from_millis(500);
@@ -25,37 +27,37 @@ const MAX_READS: usize = 32;
 const READ_BYTES: usize = 64 << 10;
 
 impl Shard {
-    pub(super) fn await_permission(&mut self, client_id: &Arc<str>, mut publication: Publication) {
-        let Publication { kind, message, identity, since } = &mut publication;
+    pub(super) fn await_permission(&mut self, client_id: &Arc<str>, mut publication: PendingPublish) {
+        let PendingPublish { kind, message, identity, since } = &mut publication;
         // A node that gets the client waits for all messages that are recorded in `wills`.
         match *kind {
-            Kind::Will { epoch, is_stored, .. } => {
+            PendingKind::Will { epoch, is_stored, .. } => {
                 message.id = delayed_id(&self.shared.node, epoch.0);
-                if self.authorizer.pending().of(&(client_id.clone(), false)).any(|it| it.message.id == message.id) {
+                if self.authorizer.pending().iter(&(client_id.clone(), false)).any(|it| it.message.id == message.id) {
                     return;
                 }
-                self.wills.sent(message.id, client_id);
+                self.wills.record_sent(message.id, client_id);
                 // The record of its session no longer has the will, and no other node does.
-                if is_stored && (self.wills_move_with_sessions() || self.shared.elsewhere.is_alone()) {
+                if is_stored && (self.wills_move_with_sessions() || self.shared.cluster.is_alone()) {
                     self.delayed.add_restored(message.id);
-                    self.note_delayed(message, *since, client_id, identity);
+                    self.store_delayed(message, *since, client_id, identity);
                 }
             }
-            Kind::Last if self.authorizer.pending().is_full() => {
+            PendingKind::Unread if self.authorizer.pending().is_full() => {
                 self.counters.inc(Metric::MessagesDropped);
                 let limit = format!("a worker keeps {} MiB of them: check the sources of permissions", MAX_BYTES >> 20);
                 return self.log().node_limit("messages of closed connections that wait for a permission", &limit);
             }
-            Kind::Last => {
-                self.identify(message);
-                self.wills.sent(message.id, client_id);
+            PendingKind::Unread => {
+                self.assign_id(message);
+                self.wills.record_sent(message.id, client_id);
             }
-            Kind::Delayed { .. } => {}
+            PendingKind::Delayed { .. } => {}
         }
-        let is_first = !self.authorizer.pending().has(client_id, matches!(kind, Kind::Delayed { .. }));
+        let is_first = !self.authorizer.pending().has(client_id, matches!(kind, PendingKind::Delayed { .. }));
         self.authorizer.pending().push(client_id, publication);
         if is_first {
-            self.later(Duration::ZERO, Command::CheckPending); // the caller is in the middle of closing a connection
+            self.schedule(Duration::ZERO, Command::CheckPending); // the caller is in the middle of closing a connection
         }
     }
 
@@ -63,49 +65,49 @@ impl Shard {
     pub(super) fn outdate_pending_wills(&mut self, client_id: &str) {
         if !self.authorizer.pending().is_empty() {
             self.authorizer.pending().outdate_wills(client_id);
-            self.later(Duration::ZERO, Command::CheckPending);
+            self.schedule(Duration::ZERO, Command::CheckPending);
         }
     }
 
     pub(super) fn check_pending(&mut self) {
         self.begin_turn();
         for _ in 0..MAX_PENDING_PER_TURN {
-            let Some(key) = self.authorizer.pending().start() else {
+            let Some(key) = self.authorizer.pending().start_next() else {
                 if self.authorizer.pending().needs_timer() {
-                    self.later(RETRY_DELAY, Command::RetryPending);
+                    self.schedule(RETRY_DELAY, Command::RetryPending);
                 }
                 return;
             };
             self.decide_pending(key, None);
         }
-        self.later(Duration::ZERO, Command::CheckPending);
+        self.schedule(Duration::ZERO, Command::CheckPending);
     }
 
     /// `answers` are valid for one login of the client.
-    pub(super) fn decide_pending(&mut self, key: Key, mut answers: Option<(Identity, Decisions)>) {
+    pub(super) fn decide_pending(&mut self, key: QueueKey, mut answers: Option<(Identity, DecisionCache)>) {
         for _ in 0..MAX_PENDING_PER_TURN {
             match self.authorizer.decide_pending(&key, &mut answers, self.turn.now) {
-                Next::Settle(publication, is_allowed) => self.settle_pending(&key.0, publication, is_allowed),
-                Next::Wait => return self.authorizer.pending().finish(key),
-                Next::Ask(identity, decisions, questions) => {
+                NextStep::Decided(publication, is_allowed) => self.finish_pending(&key.0, publication, is_allowed),
+                NextStep::Wait => return self.authorizer.pending().finish(key),
+                NextStep::Query(identity, decisions, questions) => {
                     let client = self.authorizer.policy().credentials(key.0.clone(), &identity, None);
-                    return self.ask_authorizers(client, questions, Purpose::Pending(key, identity, decisions));
+                    return self.query_sources(client, questions, QueryPurpose::Pending(key, identity, decisions));
                 }
-                Next::Finish => {
+                NextStep::Finish => {
                     if let Some((session, epoch)) = self.authorizer.finish_pending(key)
                         && self.sessions.get(session).is_some_and(|entry| entry.will_epoch == epoch)
                     {
-                        self.resume_after_answers(session, Resume::Read);
+                        self.resume_after_authz(session, AfterAuthz::Read);
                     }
                     return;
                 }
             }
         }
-        self.later(Duration::ZERO, Command::ContinuePending(key));
+        self.schedule(Duration::ZERO, Command::ContinuePending(key));
     }
 
-    fn settle_pending(&mut self, client_id: &Arc<str>, publication: Publication, is_allowed: bool) {
-        let Publication { kind, mut message, identity, since } = publication;
+    fn finish_pending(&mut self, client_id: &Arc<str>, publication: PendingPublish, is_allowed: bool) {
+        let PendingPublish { kind, mut message, identity, since } = publication;
         let id = message.id;
         if !is_allowed {
             self.count_decision(false);
@@ -113,10 +115,10 @@ impl Shard {
             self.counters.inc(Metric::MessagesDropped);
         }
         match kind {
-            Kind::Delayed { number } if is_allowed => {
+            PendingKind::Delayed { number } if is_allowed => {
                 let client_id = client_id.clone();
                 return self.delayed.put_back(DelayedMessage {
-                    at: since,
+                    due: since,
                     number,
                     message,
                     client_id,
@@ -124,47 +126,47 @@ impl Shard {
                     is_allowed,
                 });
             }
-            Kind::Delayed { .. } => self.delayed.release(message.heap_size()),
-            Kind::Will { epoch, is_stored, .. } if is_allowed => {
+            PendingKind::Delayed { .. } => self.delayed.release(message.heap_size()),
+            PendingKind::Will { epoch, is_stored, .. } if is_allowed => {
                 self.publish_will(client_id, &identity, epoch, message, is_stored)
             }
-            Kind::Will { epoch, .. } => self.withdraw_will(client_id, epoch),
-            Kind::Last if is_allowed => {
-                self.identify(&mut message); // ids must rise in the order of routing
-                self.publish_late(client_id, &identity, message, |_, _| None);
+            PendingKind::Will { epoch, .. } => self.withdraw_will(client_id, epoch),
+            PendingKind::Unread if is_allowed => {
+                self.assign_id(&mut message); // ids must rise in the order of routing
+                self.publish_detached(client_id, &identity, message, |_, _| None);
                 self.hurry_to_peers();
             }
-            Kind::Last => {}
+            PendingKind::Unread => {}
         }
-        if matches!(kind, Kind::Delayed { .. }) || self.delayed.is_restored(id) {
+        if matches!(kind, PendingKind::Delayed { .. }) || self.delayed.is_restored(id) {
             self.forget_delayed(id);
-        } else if let Some((client_id, epoch)) = self.wills.over(id) {
-            self.shared.elsewhere.release(&client_id, epoch);
+        } else if let Some((client_id, epoch)) = self.wills.record_delivered(id) {
+            self.shared.cluster.release(&client_id, epoch);
         }
         self.flush_soon();
     }
 
     /// A stopping node gets no more answers, as in an outage. The store or another node keeps the undecided messages.
-    pub(super) fn settle_all_pending(&mut self) {
+    pub(super) fn finish_all_pending(&mut self) {
         for (client_id, publication) in self.authorizer.pending().take_all() {
             match publication.kind {
-                Kind::Will { .. } if self.authorizer.policy().is_confirmed(&publication.identity) => {
-                    self.settle_pending(&client_id, publication, true)
+                PendingKind::Will { .. } if self.authorizer.policy().is_confirmed(&publication.identity) => {
+                    self.finish_pending(&client_id, publication, true)
                 }
-                Kind::Last => self.settle_pending(&client_id, publication, false),
-                Kind::Will { .. } | Kind::Delayed { .. } => {}
+                PendingKind::Unread => self.finish_pending(&client_id, publication, false),
+                PendingKind::Will { .. } | PendingKind::Delayed { .. } => {}
             }
         }
     }
 
     /// The majority has the wills and the delayed messages of a fenced node.
     pub(super) fn evict_pending(&mut self) {
-        for (_, Publication { kind, message, .. }) in self.authorizer.pending().take_all() {
-            self.wills.over(message.id);
+        for (_, PendingPublish { kind, message, .. }) in self.authorizer.pending().take_all() {
+            self.wills.record_delivered(message.id);
             match kind {
-                Kind::Delayed { .. } => self.delayed.release(message.heap_size()),
-                Kind::Last => self.counters.inc(Metric::MessagesDropped),
-                Kind::Will { .. } => {}
+                PendingKind::Delayed { .. } => self.delayed.release(message.heap_size()),
+                PendingKind::Unread => self.counters.inc(Metric::MessagesDropped),
+                PendingKind::Will { .. } => {}
             }
         }
     }
@@ -177,10 +179,10 @@ impl Shard {
                 | Closing::Server(ReasonCode::NotAuthorized | ReasonCode::QuotaExceeded | ReasonCode::ServerBusy)
         );
         let Some(entry) = self.sessions.at_mut(slot) else { return };
-        let Some(conn) = entry.conn.as_mut().filter(|conn| conn.is_asking && !is_unwanted) else { return };
+        let Some(conn) = entry.conn.as_mut().filter(|conn| conn.awaits_authz && !is_unwanted) else { return };
         let mut limits = self.shared.settings.decode;
         limits.max_packet_size = conn.connected.through().max_packet_size().unwrap_or(limits.max_packet_size);
-        let (bytes, version, mut out) = (unread(conn), entry.session.version(), Outputs::default());
+        let (bytes, version, mut out) = (read_remaining(conn), entry.session.version(), Outputs::default());
         let mut rest = &bytes[..];
         while let Ok(Framed::Packet { len }) = codec::frame(rest, Some(version), &limits)
             && let Ok(packet) = codec::decode(version, &rest[..len], &limits)
@@ -210,7 +212,7 @@ impl Shard {
         }
         // The client gets no acknowledgement, so the session sees QoS 0.
         let rewritten =
-            self.shared.rewrite.name(publish.topic, Who { client_id: &client_id, username: entry.username() });
+            self.shared.rewrite.topic(publish.topic, ClientNames { client_id: &client_id, username: entry.username() });
         let topic = rewritten.as_deref().unwrap_or(publish.topic);
         let plain = Publish { topic, qos: Qos::AtMostOnce, packet_id: None, ..publish };
         entry.session.packet(Packet::Publish(plain), &self.limits, now, out);
@@ -222,12 +224,12 @@ impl Shard {
         let (mut message, identity) = (Arc::unwrap_or_clone(message), entry.identity.clone());
         message.qos = publish.qos;
         self.counters.inc(Metric::MessagesReceived);
-        self.await_permission(&client_id, Publication { kind: Kind::Last, message, identity, since: now });
+        self.await_permission(&client_id, PendingPublish { kind: PendingKind::Unread, message, identity, since: now });
         true
     }
 }
 
-fn unread(conn: &mut Conn) -> Vec<u8> {
+fn read_remaining(conn: &mut Conn) -> Vec<u8> {
     let mut bytes = conn.partial.as_mut().map(|partial| std::mem::take(&mut partial.bytes)).unwrap_or_default();
     let mut buffer = vec![0; READ_BYTES];
     for _ in 0..MAX_READS {

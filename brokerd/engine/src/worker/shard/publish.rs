@@ -13,24 +13,24 @@ use tokio::sync::oneshot;
 use tokio::time::Instant;
 
 use crate::worker::parts::delayed::OPERATOR;
-use crate::worker::parts::rule_runner::{Ruled, Sender};
+use crate::worker::parts::rule_runner::{RuleResult, Sender};
 use crate::worker::sessions::table::SessionHandle;
 use crate::worker::shard::Shard;
-use crate::worker::shard::route::{Routed, is_notice};
+use crate::worker::shard::route::{Routed, is_bridge_status};
 use crate::worker::turn::Waiting;
 
 /// The message id if there are subscribers, and a receiver for the result if some of them still have to confirm.
-type OperatorRouted = (Option<MessageId>, Option<oneshot::Receiver<bool>>);
+type OperatorResult = (Option<MessageId>, Option<oneshot::Receiver<bool>>);
 
 impl Shard {
     /// Routes a client's publication. `token` identifies the acknowledgement in the session.
     pub(super) fn publish(&mut self, slot: u32, mut message: SharedMessage, token: Option<u64>) {
         self.count_received(&message);
         if let Some(own) = Arc::get_mut(&mut message) {
-            self.identify(own);
+            self.assign_id(own);
         }
-        if !self.shared.settings.publishers_wanted.is_empty() {
-            self.name_publisher_of(slot, &mut message);
+        if !self.shared.settings.publisher_filters.is_empty() {
+            self.add_publisher(slot, &mut message);
         }
         let Some(entry) = self.sessions.at_mut(slot) else {
             return;
@@ -45,34 +45,34 @@ impl Shard {
         }
         if token.is_some()
             && self.turn.service.is_replicated()
-            && let Some(reason) = self.cluster_trouble(topic)
+            && let Some(reason) = self.cluster_refusal(topic)
         {
-            return self.refuse(session, token, reason);
+            return self.refuse_unstored(session, token, reason);
         }
         if self.intake.is_echo.is_some() && !message.properties().is_empty() && self.drops_as_echo(slot, &message) {
-            return self.settle(session, token, ReasonCode::Success);
+            return self.ack_publish(session, token, ReasonCode::Success);
         }
         if topic::is_delayed(topic) {
             return self.publish_delayed(slot, &message, token);
         }
-        if let Some(reason) = token.and_then(|_| self.store_trouble()) {
-            return self.refuse(session, token, reason);
+        if let Some(reason) = token.and_then(|_| self.store_refusal()) {
+            return self.refuse_unstored(session, token, reason);
         }
-        if token.is_some() && self.shared.index.has_full_queues() && self.is_refused(topic, Some(slot)) {
-            return self.turn_away(session, token, ReasonCode::QuotaExceeded);
+        if token.is_some() && self.shared.index.has_full_queues() && self.hits_full_queue(topic, Some(slot)) {
+            return self.refuse_publish(session, token, ReasonCode::QuotaExceeded);
         }
         if let Some(ruled) = self.run_rules(&message, topic, Sender::Connected(slot)) {
             return self.publish_with_outputs(session, &message, token, *ruled);
         }
         let retained_at = if message.retain { self.retain(&message) } else { Some(0) };
         if retained_at.is_none() && can_be_refused {
-            return self.settle(session, token, ReasonCode::QuotaExceeded);
+            return self.ack_publish(session, token, ReasonCode::QuotaExceeded);
         }
         let ticket = |turn: &mut Self, remaining| {
             token.map(|token| {
                 let since = Instant::now();
                 let waiting = Waiting::Routed { session, token, remaining, worst: Outcome::Done, since };
-                turn.turn.wait(turn.worker, waiting)
+                turn.turn.add_waiter(turn.worker, waiting)
             })
         };
         // If the message could not be retained and the client cannot be told, at least deliver it to current
@@ -93,7 +93,7 @@ impl Shard {
 
     #[inline(always)]
     fn after_routing(&mut self, session: SessionHandle, token: Option<u64>, routed: &Routed) {
-        if let Some(token) = token.filter(|_| routed.is_all_here) {
+        if let Some(token) = token.filter(|_| routed.is_all_local) {
             self.step(session.slot, |session, _, _, out| session.received(token, out));
         }
         if self.is_store_behind() {
@@ -102,14 +102,14 @@ impl Shard {
         match token.filter(|_| routed.ticket.is_none()) {
             // A held acknowledgement would block the later messages to this client, whose PUBACKs the batch may wait for.
             Some(token) if self.journal.delay.delays_turn() => self.wait_for_batch(session, token),
-            token => self.settle(session, token, ReasonCode::Success),
+            token => self.ack_publish(session, token, ReasonCode::Success),
         }
     }
 
     /// Acknowledges a publication once the batch of this turn is confirmed.
     fn wait_for_batch(&mut self, session: SessionHandle, token: u64) {
         let waiting = Waiting::Routed { session, token, remaining: 1, worst: Outcome::Done, since: Instant::now() };
-        let ticket = self.turn.wait(self.worker, waiting);
+        let ticket = self.turn.add_waiter(self.worker, waiting);
         self.confirm_with_batch(Some(ticket));
     }
 
@@ -120,34 +120,35 @@ impl Shard {
         session: SessionHandle,
         message: &SharedMessage,
         token: Option<u64>,
-        mut ruled: Ruled,
+        mut ruled: RuleResult,
     ) {
         let from = Some(session.slot);
         let is_v5 = self.sessions.get(session).is_some_and(|entry| entry.session.version() == Version::V5);
         if ruled.is_rejected {
             self.route_outputs_alone(ruled, from);
             if let Some(entry) = self.sessions.get_mut(session) {
-                entry.history.refused("publish", message.topic(), "rejected", "a rule has rejected the message");
+                entry.history.record_refusal("publish", message.topic(), "rejected", "a rule has rejected the message");
             }
             if !is_v5 && self.shared.settings.deny_disconnects {
                 self.log().closed(session.slot, &"a rule has rejected its message (`mqtt.deny_action`)");
                 return self.close(session.slot, Closing::Server(ReasonCode::PayloadFormatInvalid));
             }
-            return self.settle(session, token, ReasonCode::PayloadFormatInvalid);
+            return self.ack_publish(session, token, ReasonCode::PayloadFormatInvalid);
         }
         if token.is_none() {
             self.drop_refused_outputs(&mut ruled);
-        } else if let Some(reason) = self.refusal_of_outputs(&ruled) {
-            return self.turn_away(session, token, reason);
+        } else if let Some(reason) = self.outputs_refusal(&ruled) {
+            return self.refuse_publish(session, token, reason);
         }
         let retained_at = if message.retain { self.retain(message) } else { Some(0) };
         if retained_at.is_none() && token.is_some() && is_v5 {
-            return self.settle(session, token, ReasonCode::QuotaExceeded);
+            return self.ack_publish(session, token, ReasonCode::QuotaExceeded);
         }
         let waiting =
             |token| Waiting::Routed { session, token, remaining: 1, worst: Outcome::Done, since: Instant::now() };
-        let ticket =
-            token.map(|token| self.turn.wait(self.worker, waiting(token))).or_else(|| self.ticket_of_nobody(&ruled));
+        let ticket = token
+            .map(|token| self.turn.add_waiter(self.worker, waiting(token)))
+            .or_else(|| self.detached_ticket(&ruled));
         let routed = self.route_with_outputs(ruled, from, ticket, |shard, ticket| {
             shard.route(message, message.topic(), retained_at.unwrap_or(0), from, None, ticket)
         });
@@ -163,16 +164,16 @@ impl Shard {
         }
         let (session, is_v5) = (entry.handle(slot), entry.session.version() == Version::V5);
         let (client_id, identity) = (entry.session.client_id().clone(), entry.identity.clone());
-        let reason = self.delay(client_id, identity, message);
+        let reason = self.schedule_delayed(client_id, identity, message);
         // The packet identifier belongs into the message's commit, although earlier acknowledgements may still wait.
         if let Some(token) = token.filter(|_| reason == ReasonCode::Success) {
             self.step(slot, |session, _, _, out| session.received(token, out));
-            if self.waits_for_itself(Some(slot), 0) {
+            if self.needs_own_commit(Some(slot), 0) {
                 return self.wait_for_batch(session, token);
             }
         }
         // MQTT 3 cannot express a refusal.
-        self.settle(session, token, if is_v5 { reason } else { ReasonCode::Success });
+        self.ack_publish(session, token, if is_v5 { reason } else { ReasonCode::Success });
     }
 
     /// Refuses a publication without permission. MQTT 5 clients see this in the acknowledgement. MQTT 3 clients get a
@@ -181,7 +182,7 @@ impl Shard {
     #[cold]
     fn deny_publish(&mut self, session: SessionHandle, token: Option<u64>, message: &Message) {
         let (topic, is_notice, verdict) =
-            (message.topic(), is_notice(message.topic()), self.authorizer.publish_verdict());
+            (message.topic(), is_bridge_status(message.topic()), self.authorizer.publish_verdict());
         if !is_notice {
             self.log().report_denied(session.slot, Action::Publish(topic), message.qos, message.retain);
 
@@ -193,13 +194,13 @@ impl Shard {
         // A normal acknowledgement would lose a message that is allowed after the outage.
         if !is_v5 && token.is_some() && verdict == Verdict::Failed {
             self.log().closed(session.slot, &"a source of permissions has not answered about its message");
-            return self.turn_away(session, token, ReasonCode::NotAuthorized);
+            return self.refuse_publish(session, token, ReasonCode::NotAuthorized);
         }
         if !is_v5 && self.shared.settings.deny_disconnects && !is_notice {
             self.log().closed(session.slot, &"it published to a topic without permission (`mqtt.deny_action`)");
             return self.close(session.slot, Closing::Server(ReasonCode::NotAuthorized));
         }
-        self.settle(session, token, ReasonCode::NotAuthorized);
+        self.ack_publish(session, token, ReasonCode::NotAuthorized);
     }
 
     fn count_received(&self, message: &Message) {
@@ -214,34 +215,34 @@ impl Shard {
         self.counters.add(Metric::PayloadReceived, message.payload().len() as u64);
     }
 
-    pub(crate) fn publish_of_operator(
+    pub(crate) fn publish_for_operator(
         &mut self,
         mut message: Message,
         expires_in: Option<u32>,
-    ) -> Result<OperatorRouted, ReasonCode> {
+    ) -> Result<OperatorResult, ReasonCode> {
         self.begin_turn();
         if self.wakeup.is_importing {
             return Err(ReasonCode::ServerBusy);
         }
         if let Some(reason) = self
-            .store_trouble()
-            .or_else(|| self.cluster_trouble(message.topic()))
+            .store_refusal()
+            .or_else(|| self.cluster_refusal(message.topic()))
             .filter(|_| message.qos != Qos::AtMostOnce)
         {
             return Err(reason);
         }
-        self.identify(&mut message);
+        self.assign_id(&mut message);
         message.expires_at = expires_in.map(|seconds| self.turn.now.after_secs(seconds.into()));
         let is_delayed = topic::is_delayed(message.topic());
         if is_delayed {
             let nobody = Identity::new(Principal::Anonymous, IpAddr::V4(Ipv4Addr::UNSPECIFIED));
-            match self.delay(OPERATOR.into(), nobody, &message) {
+            match self.schedule_delayed(OPERATOR.into(), nobody, &message) {
                 ReasonCode::Success => {}
                 reason => return Err(reason),
             }
         }
         let is_kept = message.qos != Qos::AtMostOnce && !is_delayed;
-        if is_kept && self.shared.index.has_full_queues() && self.is_refused(message.topic(), None) {
+        if is_kept && self.shared.index.has_full_queues() && self.hits_full_queue(message.topic(), None) {
             return Err(ReasonCode::QuotaExceeded);
         }
         let mut ruled = if is_delayed { None } else { self.run_rules(&message, message.topic(), Sender::Operator) };
@@ -249,7 +250,7 @@ impl Shard {
             self.route_outputs_alone(*ruled, None);
             return Err(ReasonCode::PayloadFormatInvalid);
         }
-        if let Some(reason) = ruled.as_ref().and_then(|ruled| self.refusal_of_outputs(ruled)) {
+        if let Some(reason) = ruled.as_ref().and_then(|ruled| self.outputs_refusal(ruled)) {
             return Err(reason);
         }
         let message = Arc::new(self.with_publisher(&message, None).unwrap_or(message));
@@ -261,8 +262,8 @@ impl Shard {
         let (told, kept) = oneshot::channel();
         let mut told = Some(told);
         let mut wait = |shard: &mut Self, remaining| {
-            let waiting = Waiting::Published { told: told.take()?, remaining, worst: Outcome::Done };
-            Some(shard.turn.wait(shard.worker, waiting))
+            let waiting = Waiting::Operator { result_tx: told.take()?, remaining, worst: Outcome::Done };
+            Some(shard.turn.add_waiter(shard.worker, waiting))
         };
         if let Some(ruled) = ruled {
             let ticket = wait(self, 1);

@@ -10,61 +10,63 @@ use mqtt::codec::{Framed, Limits, Violation};
 use mqtt::session::Closing;
 use mqtt::{ReasonCode, codec};
 
-use crate::listener::Pace;
-use crate::transport::{Ready, Taken};
+use crate::listener::RateLimiter;
+use crate::transport::{ReadOutcome, Ready};
 use crate::worker::parts::client_log::limit_texts;
-use crate::worker::parts::intake::{FLOOD_REPORT_INTERVAL, HOLD, LEAST_SHARE, TURN, at_once};
-use crate::worker::sessions::partials::Holder;
+use crate::worker::parts::intake::{
+    FLOOD_REPORT_INTERVAL, MAX_BYTES_PER_TURN, MIN_READ_SHARE, OVERLOAD_PAUSE, max_read_size,
+};
+use crate::worker::sessions::partials::PartialOwner;
 use crate::worker::sessions::table::SessionHandle;
 use crate::worker::shard::Shard;
 
 impl Shard {
     /// Handles an epoll event. It may concern a previous socket in the same slot.
-    pub(super) fn socket_is_ready(&mut self, slot: u32, ready: Ready) {
+    pub(super) fn handle_socket_event(&mut self, slot: u32, ready: Ready) {
         let Some(conn) = self.sessions.conn_mut(slot) else { return };
-        conn.has_ended |= ready.has_ended;
+        conn.is_eof |= ready.has_ended;
         if conn.is_blocked && ready.is_writable {
             self.begin_turn();
             self.unblock(slot);
         }
         if ready.is_readable {
-            self.read(slot);
+            self.read_conn(slot);
         }
     }
 
     /// Reads connections that had more input than their share, or were paused.
-    pub(super) fn read_again(&mut self) {
-        for session in std::mem::take(&mut self.intake.again) {
+    pub(super) fn read_scheduled(&mut self) {
+        for session in std::mem::take(&mut self.intake.read_queue) {
             let conn = self.sessions.get_mut(session).and_then(|entry| entry.conn.as_mut());
             if let Some(conn) = conn {
-                conn.is_read_again = false;
-                self.read(session.slot);
+                conn.is_read_queued = false;
+                self.read_conn(session.slot);
             }
         }
     }
 
-    pub(super) fn read(&mut self, slot: u32) {
+    pub(super) fn read_conn(&mut self, slot: u32) {
         let write_buffer = self.shared.settings.session.write_buffer;
         let Some(conn) = self.sessions.conn(slot) else { return };
-        if (conn.is_paused() || conn.is_stuffed(write_buffer)) && (!conn.is_broken || conn.is_asking) {
+        if (conn.is_paused() || conn.is_output_full(write_buffer)) && (!conn.is_broken || conn.awaits_authz) {
             return; // the end of the pause schedules another read
         }
-        let has_more = self.read_turn(slot);
+        let has_more = self.read_once(slot);
         let Some(entry) = self.sessions.at_mut(slot) else { return };
         let session = entry.handle(slot);
         let Some(conn) = &mut entry.conn else { return };
         if !conn.is_blocked && conn.transport.wants_write() {
             conn.block(&self.registry, slot); // a TLS message or a pong is waiting
         }
-        if has_more || conn.has_ended || conn.transport.has_input() {
-            self.intake.look_again(conn, session);
+        if has_more || conn.is_eof || conn.transport.has_input() {
+            self.intake.schedule_read(conn, session);
         }
     }
 
     /// Reads a socket once and processes all complete packets. Returns whether the read reached its limit, so that
     /// there may be more input.
-    fn read_turn(&mut self, slot: u32) -> bool {
-        let share = self.share();
+    fn read_once(&mut self, slot: u32) -> bool {
+        let share = self.read_share();
         let Some(entry) = self.sessions.at(slot) else { return false };
         let Some(conn) = &entry.conn else { return false };
         let partial = conn.partial.as_ref().map_or(&[][..], |partial| &partial.bytes);
@@ -72,75 +74,76 @@ impl Shard {
         if kept >= self.intake.buffer.len() / 2 {
             return self.read_large(slot);
         }
-        let end = kept + at_once(conn, &self.shared.overload, share.min(self.intake.buffer.len() - kept));
+        let end = kept + max_read_size(conn, &self.shared.overload, share.min(self.intake.buffer.len() - kept));
         self.intake.buffer[..kept].copy_from_slice(partial);
         match conn.transport.try_read(&mut self.intake.buffer[kept..end]) {
-            Ok(Taken { bytes: read, framing, is_full }) => {
+            Ok(ReadOutcome { bytes: read, framing, is_full }) => {
                 self.counters.add(Metric::BytesReceived, read as u64);
                 self.begin_turn(); // after the read, so that leases are checked against the current time
                 let buffer = std::mem::take(&mut self.intake.buffer);
-                let used = self.packets(slot, &buffer[..kept + read], framing);
+                let used = self.handle_input(slot, &buffer[..kept + read], framing);
                 self.keep_partial(slot, &buffer[used..kept + read], used > 0);
                 self.intake.buffer = buffer;
-                return self.note_greedy(slot, is_full);
+                return self.set_greedy(slot, is_full);
             }
-            Err(error) if error.kind() == ErrorKind::WouldBlock => self.note_empty(slot),
+            Err(error) if error.kind() == ErrorKind::WouldBlock => self.clear_eof(slot),
             Err(error) if error.kind() == ErrorKind::Interrupted => return true,
-            Err(error) => self.lost(slot, &error),
+            Err(error) => self.handle_read_error(slot, &error),
         }
-        self.note_greedy(slot, false)
+        self.set_greedy(slot, false)
     }
 
     /// Reads more of a packet that is larger than the read buffer. The memory grows with the received data, not with
     /// the length in the packet's header.
     fn read_large(&mut self, slot: u32) -> bool {
-        let end = self.share();
+        let end = self.read_share();
         let Some(conn) = self.sessions.conn_mut(slot) else {
             return false;
         };
         let mut partial = conn.partial.as_mut().map(|partial| std::mem::take(&mut partial.bytes)).unwrap_or_default();
-        let Taken { bytes: read, framing, is_full } = match conn.transport.try_read(&mut self.intake.buffer[..end]) {
-            Ok(taken) => taken,
-            Err(error) if matches!(error.kind(), ErrorKind::WouldBlock | ErrorKind::Interrupted) => {
-                self.put_back(slot, partial);
-                self.note_empty(slot);
-                return self.note_greedy(slot, false) || error.kind() == ErrorKind::Interrupted;
-            }
-            Err(error) => {
-                self.lost(slot, &error);
-                return false;
-            }
-        };
+        let ReadOutcome { bytes: read, framing, is_full } =
+            match conn.transport.try_read(&mut self.intake.buffer[..end]) {
+                Ok(taken) => taken,
+                Err(error) if matches!(error.kind(), ErrorKind::WouldBlock | ErrorKind::Interrupted) => {
+                    self.restore_partial(slot, partial);
+                    self.clear_eof(slot);
+                    return self.set_greedy(slot, false) || error.kind() == ErrorKind::Interrupted;
+                }
+                Err(error) => {
+                    self.handle_read_error(slot, &error);
+                    return false;
+                }
+            };
         self.counters.add(Metric::BytesReceived, read as u64);
         partial.extend_from_slice(&self.intake.buffer[..read]);
         self.begin_turn();
-        let used = self.packets(slot, &partial, framing);
+        let used = self.handle_input(slot, &partial, framing);
         if used > 0 {
             partial.drain(..used);
             partial.shrink_to_fit();
         }
-        self.put_back(slot, partial);
-        self.note_partial(slot, used > 0);
+        self.restore_partial(slot, partial);
+        self.account_partial(slot, used > 0);
         self.after_packets(slot);
-        self.note_greedy(slot, is_full)
+        self.set_greedy(slot, is_full)
     }
 
     /// The read found nothing, not even the end of the stream. The reported end belonged to a previous socket in this
     /// slot.
-    fn note_empty(&mut self, slot: u32) {
+    fn clear_eof(&mut self, slot: u32) {
         if let Some(conn) = self.sessions.conn_mut(slot) {
-            conn.has_ended = false;
+            conn.is_eof = false;
         }
     }
 
-    pub(super) fn lost(&mut self, slot: u32, error: &io::Error) {
+    pub(super) fn handle_read_error(&mut self, slot: u32, error: &io::Error) {
         if error.kind() == ErrorKind::InvalidData {
             self.log().closed(slot, error);
         }
         self.close(slot, Closing::Lost);
     }
 
-    pub(super) fn put_back(&mut self, slot: u32, partial: Vec<u8>) {
+    pub(super) fn restore_partial(&mut self, slot: u32, partial: Vec<u8>) {
         if let Some(conn) = self.sessions.conn_mut(slot) {
             conn.partial.get_or_insert_default().bytes = partial;
         }
@@ -158,15 +161,15 @@ impl Shard {
                 partial.bytes = Vec::new();
             }
         }
-        self.note_partial(slot, is_another);
+        self.account_partial(slot, is_another);
         self.after_packets(slot);
     }
 
     /// Processes the complete packets in `bytes`. `framing` counts the bytes of lower layers. Returns the length of the
     /// processed packets.
-    pub(super) fn packets(&mut self, slot: u32, bytes: &[u8], framing: usize) -> usize {
-        self.close_all_after_pause();
-        let limits = self.limits_of(slot);
+    pub(super) fn handle_input(&mut self, slot: u32, bytes: &[u8], framing: usize) -> usize {
+        self.close_if_suspended();
+        let limits = self.decode_limits(slot);
         let (mut used, published) = (0, self.counters.get(Metric::PublishReceived));
         while let Some(entry) = self.sessions.at(slot) {
             if entry.conn.is_none() || self.indexing.is_busy_with(entry.handle(slot)) {
@@ -177,13 +180,13 @@ impl Shard {
                 Ok(Framed::Packet { len }) => &bytes[used..used + len],
                 Ok(Framed::Incomplete { .. }) => break,
                 Err(violation) => {
-                    self.violated(slot, violation, &bytes[used..]);
+                    self.handle_violation(slot, violation, &bytes[used..]);
                     break;
                 }
             };
             let decoded = codec::decode(version, packet, &limits);
             if self.authorizer.policy().has_authorizers()
-                && decoded.as_ref().is_ok_and(|packet| !self.is_decided(slot, packet))
+                && decoded.as_ref().is_ok_and(|packet| !self.preauthorize(slot, packet))
             {
                 break;
             }
@@ -194,17 +197,17 @@ impl Shard {
                     if self.tracer.is_on() {
                         self.tracer.packet_received(&self.sessions, slot, &packet);
                     }
-                    self.packet(slot, packet);
+                    self.rewrite_and_handle(slot, packet);
                 }
-                Err(violation) => self.violated(slot, violation, packet),
+                Err(violation) => self.handle_violation(slot, violation, packet),
             }
         }
-        self.pace(slot, self.counters.get(Metric::PublishReceived) - published, used + framing);
+        self.apply_rate_limits(slot, self.counters.get(Metric::PublishReceived) - published, used + framing);
         used
     }
 
     #[inline]
-    fn limits_of(&self, slot: u32) -> Limits {
+    fn decode_limits(&self, slot: u32) -> Limits {
         let mut limits = self.shared.settings.decode;
         let conn = self.sessions.conn(slot);
         if let Some(limit) = conn.and_then(|conn| conn.connected.through().max_packet_size()) {
@@ -216,12 +219,12 @@ impl Shard {
     /// Closes a client after a protocol error. `packet` is the offending packet or its start, if that helps to explain
     /// the error.
     #[cold]
-    pub(super) fn violated(&mut self, slot: u32, violation: Violation, packet: &[u8]) {
+    pub(super) fn handle_violation(&mut self, slot: u32, violation: Violation, packet: &[u8]) {
         self.counters.inc(Metric::ProtocolErrors);
-        let (limits, version) = (self.limits_of(slot), self.sessions.at(slot).map(|entry| entry.session.version()));
-        let exceeded = self.log().caller(slot).and_then(|caller| {
+        let (limits, version) = (self.decode_limits(slot), self.sessions.at(slot).map(|entry| entry.session.version()));
+        let exceeded = self.log().client_info(slot).and_then(|caller| {
             let settings = &self.shared.settings;
-            let limit = limit_texts::of_packet(violation, packet, version, &limits, settings, caller.listener)?;
+            let limit = limit_texts::packet_limit(violation, packet, version, &limits, settings, caller.listener)?;
             self.log().report_limit(caller, &limit);
             Some(limit)
         });
@@ -245,7 +248,7 @@ impl Shard {
         };
         let is_owed = entry.session.owes_too_many() || self.indexing.is_busy_with(entry.handle(slot));
         if let Some(conn) = &mut entry.conn {
-            conn.is_owed = is_owed;
+            conn.owes_acks = is_owed;
             if is_congested {
                 self.counters.add(Metric::StorePaused, u64::from(self.journal.is_congested));
                 conn.is_congested = true;
@@ -255,52 +258,52 @@ impl Shard {
     }
 
     /// Continues with the packets after a long SUBSCRIBE or UNSUBSCRIBE, or after answers about permissions.
-    pub(super) fn read_on(&mut self, session: SessionHandle) {
+    pub(super) fn handle_buffered(&mut self, session: SessionHandle) {
         let conn = self.sessions.get_mut(session).and_then(|entry| entry.conn.as_mut());
         let Some(partial) = conn.and_then(|conn| conn.partial.as_mut()) else {
             return self.resume_reading(session.slot);
         };
         let bytes = std::mem::take(&mut partial.bytes);
         self.begin_turn();
-        let used = self.packets(session.slot, &bytes, 0);
+        let used = self.handle_input(session.slot, &bytes, 0);
         self.keep_partial(session.slot, &bytes[used..], used > 0);
         self.resume_reading(session.slot);
     }
 
     fn unblock(&mut self, slot: u32) {
         let (now, write_buffer) = (self.turn.now, self.shared.settings.session.write_buffer);
-        let is_traced = self.tracer.is_on() && self.tracer.output(&self.sessions, slot);
+        let is_traced = self.tracer.is_on() && self.tracer.trace_output(&self.sessions, slot);
         let Some(entry) = self.sessions.at_mut(slot) else {
             return;
         };
         if let Some(conn) = &mut entry.conn {
             // The client is alive, because it takes output. While it was not read, or received a large message, it may
             // have been unable to send anything.
-            if conn.is_stuffed(write_buffer) || conn.large.is_some() {
+            if conn.is_output_full(write_buffer) || conn.large.is_some() {
                 entry.session.heard(now);
             }
             conn.is_blocked = false;
-            self.flush_one(slot);
+            self.flush_conn(slot);
         }
         if is_traced {
-            self.tracer.written(&self.sessions, slot);
+            self.tracer.after_write(&self.sessions, slot);
         }
     }
 
     /// Updates the memory of a connection's incomplete packet. `is_another` means that this packet is a new one.
-    fn note_partial(&mut self, slot: u32, is_another: bool) {
+    fn account_partial(&mut self, slot: u32, is_another: bool) {
         let Some(entry) = self.sessions.at_mut(slot) else {
             return;
         };
-        let holder = Holder::Session(entry.handle(slot));
+        let holder = PartialOwner::Session(entry.handle(slot));
         let Some(conn) = &mut entry.conn else { return };
         let Some(partial) = &mut conn.partial else { return };
         let bytes = partial.bytes.capacity();
         if is_another {
-            partial.seen = 0;
+            partial.last_len = 0;
         }
         if (is_another || bytes == 0)
-            && let Some(ticket) = partial.ticket.take()
+            && let Some(ticket) = partial.id.take()
         {
             self.intake.partials.lock().release(ticket);
         }
@@ -308,52 +311,53 @@ impl Shard {
             conn.partial = None;
             return;
         }
-        partial.ticket = Some(self.intake.partials.lock().hold(partial.ticket, &holder, bytes));
+        partial.id = Some(self.intake.partials.lock().set_size(partial.id, &holder, bytes));
         self.close_oldest_partials();
     }
 
     /// Closes connections with the oldest incomplete packets until the rest is within the limit.
     pub(crate) fn close_oldest_partials(&mut self) {
         loop {
-            let excess = self.intake.partials.lock().excess();
+            let excess = self.intake.partials.lock().pop_excess();
             let Some(holder) = excess else { return };
             self.counters.inc(Metric::PartialDropped);
             match holder {
-                Holder::Session(session) => {
+                PartialOwner::Session(session) => {
                     if self.sessions.get(session).is_some() {
                         self.begin_turn();
                         let most = self.shared.settings.max_partial_bytes;
                         let why = "incomplete packets have reached `mqtt.max_partial_bytes`";
                         self.log().closed(session.slot, &format_args!("{why}, {most}, and this client's began first"));
-                        self.say_and_drop(session.slot, ReasonCode::QuotaExceeded);
+                        self.disconnect(session.slot, ReasonCode::QuotaExceeded);
                     }
                 }
-                Holder::PreConnect(sent_away) => sent_away.notify_one(),
+                PartialOwner::PreConnect(sent_away) => sent_away.notify_one(),
             }
         }
     }
 
     /// The equal share per read of clients that send constantly.
-    pub(super) fn share(&self) -> usize {
-        (TURN / self.intake.greedy.max(1)).max(LEAST_SHARE).min(self.intake.buffer.len())
+    pub(super) fn read_share(&self) -> usize {
+        (MAX_BYTES_PER_TURN / self.intake.greedy_count.max(1)).max(MIN_READ_SHARE).min(self.intake.buffer.len())
     }
 
     /// Records whether a read reached its limit, and returns the same value.
-    fn note_greedy(&mut self, slot: u32, is_greedy: bool) -> bool {
+    fn set_greedy(&mut self, slot: u32, is_greedy: bool) -> bool {
         let conn = self.sessions.conn_mut(slot);
         if let Some(conn) = conn.filter(|conn| conn.is_greedy != is_greedy) {
             conn.is_greedy = is_greedy;
-            self.intake.greedy = if is_greedy { self.intake.greedy + 1 } else { self.intake.greedy - 1 };
+            self.intake.greedy_count =
+                if is_greedy { self.intake.greedy_count + 1 } else { self.intake.greedy_count - 1 };
         }
-        if is_greedy && self.turn.now >= self.turn.floods_from {
-            self.turn.floods_from = self.turn.now.after_millis(FLOOD_REPORT_INTERVAL);
+        if is_greedy && self.turn.now >= self.turn.next_flood_check {
+            self.turn.next_flood_check = self.turn.now.after_millis(FLOOD_REPORT_INTERVAL);
             self.log().report_flood(slot);
         }
         is_greedy
     }
 
     /// Applies the rate limits after a read with `messages` publications and `bytes` bytes.
-    fn pace(&mut self, slot: u32, messages: u64, bytes: usize) {
+    fn apply_rate_limits(&mut self, slot: u32, messages: u64, bytes: usize) {
         let is_held = messages > 0 && self.shared.overload.sheds(Step::Publishers);
         let Some(entry) = self.sessions.at_mut(slot) else {
             return;
@@ -362,15 +366,15 @@ impl Shard {
         let Some(conn) = &mut entry.conn else { return };
         let (now, mut wait, mut is_over) = (self.turn.now, Duration::ZERO, false);
         if let Some(pace) = conn.connected.through().pace() {
-            let sent = self.intake.paced.sent.entry(session).or_default();
+            let sent = self.intake.rate_limits.listener_usage.entry(session).or_default();
             let pause = pace.count(sent, messages, bytes as u64, Duration::from_millis(now.0));
             self.counters.add(Metric::ClientPaced, u64::from(!pause.own.is_zero()));
             self.counters.add(Metric::ListenerPaced, u64::from(!pause.total.is_zero()));
             wait = pause.own.max(pause.total);
             is_over = !pause.own.is_zero();
         }
-        if conn.at_once > 0
-            && let Some((pace, sent)) = self.intake.paced.quotas.get_mut(&session)
+        if conn.max_read > 0
+            && let Some((pace, sent)) = self.intake.rate_limits.user_quotas.get_mut(&session)
         {
             let pause = pace.count(sent, messages, bytes as u64, Duration::from_millis(now.0)).own;
             self.counters.add(Metric::ClientPaced, u64::from(!pause.is_zero()));
@@ -378,26 +382,26 @@ impl Shard {
         }
         if is_held {
             self.counters.inc(Metric::PublishersHeld);
-            wait = wait.max(HOLD);
+            wait = wait.max(OVERLOAD_PAUSE);
         }
         if !wait.is_zero() {
-            conn.is_paced = true;
+            conn.is_rate_limited = true;
             let millis = u64::try_from(wait.as_nanos().div_ceil(1_000_000)).unwrap_or(u64::MAX);
-            self.intake.paced.until.set(now.after_millis(millis), session);
+            self.intake.rate_limits.resume_timers.set(now.after_millis(millis), session);
         }
         if is_over {
             self.log().report_flood(slot);
         }
     }
 
-    pub(super) fn release_paced(&mut self) {
+    pub(super) fn resume_rate_limited(&mut self) {
         let now = self.turn.now;
-        while let Some((_, session)) = self.intake.paced.until.pop_due(now) {
+        while let Some((_, session)) = self.intake.rate_limits.resume_timers.pop_due(now) {
             if let Some(entry) = self.sessions.get_mut(session)
                 && let Some(conn) = &mut entry.conn
             {
-                conn.is_paced = false;
-                self.intake.look_again(conn, session);
+                conn.is_rate_limited = false;
+                self.intake.schedule_read(conn, session);
                 entry.session.heard(now);
             }
         }
@@ -408,22 +412,22 @@ impl Shard {
         let Some(entry) = self.sessions.at_mut(slot) else { return };
         let session = entry.handle(slot);
         let Some(conn) = &mut entry.conn else { return };
-        let pace = Pace::of_client(entry.identity.rates());
-        if pace.is_none() && conn.at_once == 0 {
+        let pace = RateLimiter::of_client(entry.identity.rates());
+        if pace.is_none() && conn.max_read == 0 {
             return;
         }
-        conn.at_once = pace.as_ref().map_or(0, |pace| u16::try_from(pace.at_once()).unwrap_or(u16::MAX));
+        conn.max_read = pace.as_ref().map_or(0, |pace| u16::try_from(pace.at_once()).unwrap_or(u16::MAX));
         // Keep the usage so far. Otherwise each change would allow another burst.
-        let sent = self.intake.paced.quotas.remove(&session).map(|(_, sent)| sent).unwrap_or_default();
-        self.intake.paced.quotas.extend(pace.map(|pace| (session, (pace, sent))));
+        let sent = self.intake.rate_limits.user_quotas.remove(&session).map(|(_, sent)| sent).unwrap_or_default();
+        self.intake.rate_limits.user_quotas.extend(pace.map(|pace| (session, (pace, sent))));
     }
 
     /// Closes all connections if the process was suspended. Call this between a read and the use of its bytes.
     #[inline]
-    pub(super) fn close_all_after_pause(&mut self) {
+    pub(super) fn close_if_suspended(&mut self) {
         if self.shared.settings.has_replicas {
             let pause = self.shared.forward.last_pause();
-            if std::mem::replace(&mut self.wakeup.last_pause, pause) != pause {
+            if std::mem::replace(&mut self.wakeup.last_suspension, pause) != pause {
                 self.close_all_unread();
             }
         }

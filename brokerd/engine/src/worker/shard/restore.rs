@@ -5,14 +5,14 @@ use std::sync::Arc;
 
 use brokerd_access::auth::Identity;
 use brokerd_base::metrics::Metric;
-use brokerd_base::registry::{Epoch, kept_will_id};
+use brokerd_base::registry::{Epoch, stored_will_id};
 use brokerd_base::time::{Reading, wall_millis};
-use mqtt::session::{Kept, KeptMessage, Negotiated, Session, Stage, Will};
+use mqtt::session::{MessageMeta, Negotiated, Session, SessionSnapshot, Stage, Will};
 use mqtt::{Time, Version};
 use store::{Op, SessionHead, Sid, UnixMillis, Waiting};
 
 use crate::worker::journal::records;
-use crate::worker::sessions::entry::{Entry, Stay};
+use crate::worker::sessions::entry::{Entry, MoveState};
 use crate::worker::sessions::history::History;
 use crate::worker::sessions::table::SessionHandle;
 use crate::worker::shard::Shard;
@@ -23,9 +23,9 @@ pub struct Restored {
     pub delayed: Vec<store::Delayed>,
 }
 
-pub(crate) enum Lacks {
+pub(crate) enum StoreNeed {
     Nothing,
-    Place,
+    NewSid,
     /// Message bodies from number `first` on.
     Bodies {
         session: SessionHandle,
@@ -35,7 +35,7 @@ pub(crate) enum Lacks {
 }
 
 #[derive(Clone, Copy, Debug)]
-pub struct CameBack {
+pub struct RestoredSession {
     pub sid: Sid,
     /// Since when the session is offline, or `None` if it was connected.
     pub detached_at: Option<Time>,
@@ -49,8 +49,8 @@ impl Shard {
             self.presence.add_interrupted(&restored.sessions);
         }
         for head in restored.sessions {
-            let Some((slot, _)) = self.restore_session(head, Stay::Settled) else { continue };
-            self.hold_exclusives(slot);
+            let Some((slot, _)) = self.restore_session(head, MoveState::Settled) else { continue };
+            self.restore_exclusives(slot);
             if self.journal.moves.is_store_shared {
                 self.start_duplicate_filter(slot);
             }
@@ -60,7 +60,7 @@ impl Shard {
     }
 
     /// Restores a session with its subscriptions and timers. Returns its slot and the version of its routes.
-    pub(super) fn restore_session(&mut self, head: SessionHead, stay: Stay) -> Option<(u32, u64)> {
+    pub(super) fn restore_session(&mut self, head: SessionHead, stay: MoveState) -> Option<(u32, u64)> {
         let record = head.record?; // without a record, the session was never confirmed to its client
         let clock = self.shared.clock();
         let client_id: Arc<str> = (*head.client_id).into();
@@ -68,64 +68,65 @@ impl Shard {
             return None; // after an import, the client may already have a new session
         }
         let (was_connected, detached_at) = (record.detached_at.is_none(), record.detached_at.unwrap_or(clock.wall));
-        let (identity, kept) = records::kept(record, clock);
+        let (identity, kept) = records::from_record(record, clock);
         let messages = head.queue.into_iter().map(|waiting| kept_message(waiting, clock));
         let session = Session::restore(client_id, kept, head.received, messages, clock.now);
         self.counters.inc(Metric::SessionRestored);
-        let (slot, version) = self.settle_in(session, identity, Some(head.sid), (Epoch(head.epoch), stay), detached_at);
-        if was_connected || stay != Stay::Loaded {
-            self.save(slot); // the store may still show it as connected
+        let (slot, version) =
+            self.insert_offline(session, identity, Some(head.sid), (Epoch(head.epoch), stay), detached_at);
+        if was_connected || stay != MoveState::Loaded {
+            self.save_session(slot); // the store may still show it as connected
         }
         Some((slot, version))
     }
 
     /// Inserts an offline session, and adds its subscriptions and timers. Returns its slot and the version of its
     /// routes.
-    pub(super) fn settle_in(
+    pub(super) fn insert_offline(
         &mut self,
         mut session: Session,
         identity: Identity,
         sid: Option<Sid>,
-        (epoch, stay): (Epoch, Stay),
+        (epoch, stay): (Epoch, MoveState),
         detached_at: UnixMillis,
     ) -> (u32, u64) {
         // A crash may lie several restarts or moves back, and no record shows it.
         session.skip_packet_ids(platform::random() as u16);
         let gone_for = self.shared.clock().wall.saturating_sub(detached_at);
-        let slot = self.insert(session, identity, History::new(0, wall_millis().saturating_sub(gone_for)));
+        let slot = self.insert_session(session, identity, History::new(0, wall_millis().saturating_sub(gone_for)));
         if let Some(entry) = self.sessions.at_mut(slot) {
-            (entry.epoch, entry.will_epoch, entry.stay) = (epoch, epoch, stay);
+            (entry.epoch, entry.will_epoch, entry.move_state) = (epoch, epoch, stay);
         }
         self.sessions.set_sid(slot, sid);
         self.offline.add();
         let version = self.index_all(slot);
-        self.arm(slot);
+        self.arm_timer(slot);
         (slot, version)
     }
 
     fn index_all(&mut self, slot: u32) -> u64 {
         let entry = self.sessions.at(slot);
         let granted: Vec<_> = entry.map(|entry| entry.session.subscriptions().cloned().collect()).unwrap_or_default();
-        let version = granted.iter().map(|granted| self.index(slot, granted)).max();
-        self.members_away(slot);
-        self.note_offline_member(slot, self.shared.store.is_some());
+        let version = granted.iter().map(|granted| self.add_to_index(slot, granted)).max();
+        self.set_member_offline(slot);
+        self.track_offline_member(slot, self.shared.store.is_some());
         version.unwrap_or(0)
     }
 
     /// Restores a stored will as a session that has already ended, so that its timer publishes the will.
     pub(super) fn restore_will(&mut self, kept: store::Delayed) {
         let (client_id, epoch) = (Arc::<str>::from(&*kept.client_id), Epoch(kept.id.sequence));
-        let own = kept_will_id(&self.shared.node, epoch);
+        let own = stored_will_id(&self.shared.node, epoch);
         if self.sessions.find(&client_id).is_some() {
-            return self.note(Op::DropDelayed(kept.id)); // its client has reconnected
+            return self.push_op(Op::DropDelayed(kept.id)); // its client has reconnected
         }
         if kept.id != own {
-            self.note(Op::PutDelayed(Box::new(store::Delayed { id: own, ..kept.clone() })));
-            self.note(Op::DropDelayed(kept.id));
+            self.push_op(Op::PutDelayed(Box::new(store::Delayed { id: own, ..kept.clone() })));
+            self.push_op(Op::DropDelayed(kept.id));
         }
         let clock = self.shared.clock();
         let expiry = kept.expires_at.and_then(|at| u32::try_from(at.saturating_sub(kept.due) / 1000).ok());
-        let session = Kept {
+        let session = SessionSnapshot {
             version: Version::V5,
             expiry: 0,
             detached_at: Some(clock.now),
@@ -136,14 +137,20 @@ impl Shard {
             last_seq: 0,
         };
         let session = Session::restore(client_id, session, [], [], clock.now);
-        self.settle_in(session, records::identity(kept.principal, kept.ip), None, (epoch, Stay::Settled), clock.wall);
+        self.insert_offline(
+            session,
+            records::identity(kept.principal, kept.ip),
+            None,
+            (epoch, MoveState::Settled),
+            clock.wall,
+        );
     }
 
     /// The first message after `after` without a body, if the session is still offline.
     pub(crate) fn next_to_load(&mut self, session: SessionHandle, after: u64) -> Option<(Sid, u64)> {
         let entry = self.sessions.get(session).filter(|entry| entry.conn.is_none())?;
         if self.takeovers.is_unsettled(entry) {
-            self.note_offline_member(session.slot, true); // the move or the CONNECT may fail
+            self.track_offline_member(session.slot, true); // the move or the CONNECT may fail
             return None;
         }
         let next = (entry.sid()?, self.sessions.get_mut(session)?.session.missing_after(after)?);
@@ -153,9 +160,9 @@ impl Shard {
     }
 
     /// Stores the session from now on under `place`, or stops storing it.
-    pub(super) fn keep(&mut self, slot: u32, place: Option<Sid>, is_wanted: bool) {
+    pub(super) fn set_persistent(&mut self, slot: u32, place: Option<Sid>, is_wanted: bool) {
         if !is_wanted {
-            self.forget(slot);
+            self.unstore_session(slot);
         } else if let Some(entry) = self.sessions.at_mut(slot)
             && place.is_some()
         {
@@ -173,11 +180,11 @@ impl Shard {
         if let Some(slot) = slot.filter(|_| kept.is_some_and(|kept| kept < sid)) {
             self.prepare_existing(slot, true);
         }
-        self.note(Op::DropSession { sid, epoch: epoch.0 });
+        self.push_op(Op::DropSession { sid, epoch: epoch.0 });
     }
 
     /// What the store has to provide before the session gets its connection. Messages up to `after` have their bodies.
-    pub(crate) fn lacks(&mut self, negotiated: &Negotiated, after: u64) -> Lacks {
+    pub(crate) fn store_need(&mut self, negotiated: &Negotiated, after: u64) -> StoreNeed {
         self.begin_turn();
         let existing = self.sessions.find(&negotiated.client_id).filter(|_| !negotiated.clean_start);
         let found = existing.and_then(|slot| Some((slot, self.sessions.at_mut(slot)?)));
@@ -193,20 +200,25 @@ impl Shard {
                 match sid.and_then(|sid| Some((sid, entry.session.missing_after(after)?))) {
                     Some((sid, first)) => {
                         self.submit();
-                        Lacks::Bodies { session, sid, first }
+                        StoreNeed::Bodies { session, sid, first }
                     }
-                    None => Lacks::Nothing,
+                    None => StoreNeed::Nothing,
                 }
             }
-            None if negotiated.session_expiry == 0 => Lacks::Nothing,
-            None => Lacks::Place,
+            None if negotiated.session_expiry == 0 => StoreNeed::Nothing,
+            None => StoreNeed::NewSid,
         }
     }
 
     /// Adds message bodies from the store to a session. `names` ranges from the first requested number to the last one
     /// queued before the read. Missing messages were damaged, never acknowledged to their publisher, or lost in a
     /// failover. Returns the last number that needs no further read.
-    pub(crate) fn load(&mut self, session: SessionHandle, names: RangeInclusive<u64>, page: Vec<store::Stored>) -> u64 {
+    pub(crate) fn load_bodies(
+        &mut self,
+        session: SessionHandle,
+        names: RangeInclusive<u64>,
+        page: Vec<store::Stored>,
+    ) -> u64 {
         let clock = self.shared.clock();
         let Some(entry) = self.sessions.get_mut(session) else {
             return *names.end();
@@ -215,13 +227,13 @@ impl Shard {
         // An empty page means that all messages up to the end of the range are missing.
         let up_to = page.last().map_or(last, |read| read.seq.min(last)).max(first);
         for stored in page {
-            entry.session.load(stored.seq, records::delivery(stored, clock));
+            entry.session.load(stored.seq, records::to_delivery(stored, clock));
         }
         // Ignore messages before `first`. They had bodies at the time of the request, but may have been unloaded since
         // by a short connection.
         let lost = entry.session.forget_missing(&(first..=up_to), &mut self.out);
         if lost > 0 {
-            self.note_changes(session.slot);
+            self.record_changes(session.slot);
             self.counters.add(Metric::StoreLost, lost as u64);
             tracing::warn!(
                 client = &*self.sessions.client_id(session.slot),
@@ -232,26 +244,26 @@ impl Shard {
         up_to
     }
 
-    pub(super) fn age_sessions(&mut self, millis: u64, restored_sessions: &[CameBack]) {
+    pub(super) fn age_sessions(&mut self, millis: u64, restored_sessions: &[RestoredSession]) {
         self.begin_turn();
-        for CameBack { sid, detached_at, last_seq } in restored_sessions {
-            let Some(slot) = self.sessions.find_kept(*sid) else { continue };
+        for RestoredSession { sid, detached_at, last_seq } in restored_sessions {
+            let Some(slot) = self.sessions.find_by_sid(*sid) else { continue };
             let Some(entry) = self.sessions.at_mut(slot) else { continue };
             if entry.session.age(millis, *detached_at, *last_seq) {
-                self.save(slot);
-                self.arm(slot);
+                self.save_session(slot);
+                self.arm_timer(slot);
             }
         }
         self.flush();
     }
 }
 
-fn kept_message(waiting: Waiting, clock: Reading) -> KeptMessage {
+fn kept_message(waiting: Waiting, clock: Reading) -> MessageMeta {
     let stage = match waiting.packet_id {
         None => Stage::Queued,
         Some(id) if waiting.is_released => Stage::Released(id),
         Some(id) => Stage::Sent(id),
     };
     let expires_at = waiting.expires_at.map(|at| clock.to_time(at));
-    KeptMessage { seq: waiting.seq, qos: waiting.qos, size: waiting.size as usize, expires_at, stage }
+    MessageMeta { seq: waiting.seq, qos: waiting.qos, size: waiting.size as usize, expires_at, stage }
 }

@@ -4,14 +4,14 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use brokerd_access::auth::{Decisions, Identity, Rules, Standing};
+use brokerd_access::auth::{DecisionCache, Identity, LoginStatus, Policy};
 use brokerd_base::metrics::Metric;
 use mqtt::ReasonCode;
 use mqtt::session::Granted;
 use platform::hash::HashMap;
 
 use crate::worker::journal::records;
-use crate::worker::mailbox::command::{Command, Purpose};
+use crate::worker::mailbox::command::{Command, QueryPurpose};
 use crate::worker::parts::authorizer::review::{Findings, priority};
 use crate::worker::parts::client_log::REVOKED;
 use crate::worker::parts::delayed::DelayedMessage;
@@ -20,7 +20,7 @@ use crate::worker::shard::Shard;
 
 /// The pause before failed reviews are repeated.
 const RETRY_DELAY: Duration = Duration::from_millis(500);
-const PER_TURN: usize = 256;
+const MAX_REVIEWS_PER_TURN: usize = 256;
 /// Sessions, subscriptions and queued messages checked per turn.
 const REVIEW_PAGE_SIZE: usize = 1000;
 /// Sessions per turn if only their owner is checked.
@@ -30,10 +30,10 @@ pub(crate) const MAX_CLOSED_PER_TURN: u64 = 100;
 /// Sessions checked per turn. Each needs its certificates parsed.
 const REVOCATION_PAGE_SIZE: usize = 200;
 
-pub(crate) type IsMeant = dyn Fn(&Rules, &str, &Identity) -> bool + Send + Sync;
+pub(crate) type SessionFilter = dyn Fn(&Policy, &str, &Identity) -> bool + Send + Sync;
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Reviewed {
+pub struct ReviewCounts {
     pub subscriptions: u64,
     /// Ended sessions of deleted users.
     pub sessions: u64,
@@ -42,7 +42,7 @@ pub struct Reviewed {
     pub closed: u64,
 }
 
-impl Reviewed {
+impl ReviewCounts {
     pub(crate) const fn add(&mut self, other: Self) {
         self.subscriptions += other.subscriptions;
         self.sessions += other.sessions;
@@ -55,7 +55,7 @@ impl Shard {
     /// Returns the numbers of ended subscriptions and dropped messages. External sources answer later, and may end more.
     pub(super) fn begin_review(&mut self, slot: u32) -> (u64, u64) {
         if let Some(entry) = self.sessions.at_mut(slot) {
-            entry.note_connection(&self.authorizer.policy());
+            entry.record_connection(&self.authorizer.policy());
         }
         let findings = self.apply_permissions(slot, None);
         if !findings.are_final() {
@@ -80,40 +80,40 @@ impl Shard {
     }
 
     pub(super) fn start_reviews(&mut self) {
-        for _ in 0..PER_TURN {
-            let Some(slot) = self.authorizer.reviews().start() else {
+        for _ in 0..MAX_REVIEWS_PER_TURN {
+            let Some(slot) = self.authorizer.reviews().start_next() else {
                 if self.authorizer.reviews().needs_timer() {
-                    self.later(RETRY_DELAY, Command::RetryReviews);
+                    self.schedule(RETRY_DELAY, Command::RetryReviews);
                 }
                 return;
             };
-            self.run_review(slot, Decisions::default());
+            self.run_review(slot, DecisionCache::default());
         }
-        self.later(Duration::ZERO, Command::StartReviews);
+        self.schedule(Duration::ZERO, Command::StartReviews);
     }
 
     /// Each call queries one further source. `decisions` replaces the cache of an offline client.
-    pub(super) fn run_review(&mut self, slot: u32, decisions: Decisions) {
+    pub(super) fn run_review(&mut self, slot: u32, decisions: DecisionCache) {
         // A moving session is reviewed when its client connects.
         let Some(entry) = self.sessions.at(slot).filter(|entry| entry.conn.is_some() || !entry.is_moving()) else {
             return self.authorizer.reviews().succeed(slot);
         };
         let (session, epoch, is_offline) = (entry.handle(slot), entry.epoch, entry.conn.is_none());
         let findings = self.apply_permissions(slot, is_offline.then_some(&decisions));
-        let Some(entry) = self.sessions.at_mut(slot).filter(|_| !findings.questions.is_empty()) else {
+        let Some(entry) = self.sessions.at_mut(slot).filter(|_| !findings.queries.is_empty()) else {
             return self.finish_review(slot, findings.are_final());
         };
-        let questions = findings.questions.into_iter().collect();
+        let questions = findings.queries.into_iter().collect();
         if let Some(conn) = &mut entry.conn {
             conn.access.get_or_insert_default().is_in_review = true;
-            return self.ask_for_client(slot, questions, Purpose::Review);
+            return self.query_for_client(slot, questions, QueryPurpose::Review);
         }
         let client = entry.credentials(&self.authorizer.policy());
-        self.ask_authorizers(client, questions, Purpose::OfflineReview(session, epoch, decisions));
+        self.query_sources(client, questions, QueryPurpose::OfflineReview(session, epoch, decisions));
     }
 
     fn finish_review(&mut self, slot: u32, is_final: bool) {
-        self.forget_answers(slot);
+        self.unpin_review_answers(slot);
         match self.sessions.at(slot).filter(|_| !is_final) {
             Some(entry) => self.authorizer.reviews().fail(slot, priority(entry)),
             None => self.authorizer.reviews().succeed(slot),
@@ -121,16 +121,16 @@ impl Shard {
     }
 
     /// Lets the answers of a review expire.
-    pub(super) fn forget_answers(&mut self, slot: u32) {
+    pub(super) fn unpin_review_answers(&mut self, slot: u32) {
         let Some(entry) = self.sessions.at_mut(slot) else { return };
         let session = entry.handle(slot);
         entry.access_mut().into_iter().for_each(|access| access.is_in_review = false);
         entry.unpin_answers();
-        self.trim(session);
+        self.trim_authz_cache(session);
     }
 
     /// Applies the policy and the cached answers to a session.
-    fn apply_permissions(&mut self, slot: u32, offline: Option<&Decisions>) -> Findings {
+    fn apply_permissions(&mut self, slot: u32, offline: Option<&DecisionCache>) -> Findings {
         let mut findings = self.revoke_denied(slot, offline);
         if findings.are_final() || findings.is_suspended {
             self.set_on_hold(slot, findings.is_suspended);
@@ -139,7 +139,7 @@ impl Shard {
             && (findings.is_unavailable || findings.is_suspended)
         {
             let cause = "messages wait until a source of permissions confirms the subscriptions";
-            entry.history.refused("receive", "", "unavailable", cause);
+            entry.history.record_refusal("receive", "", "unavailable", cause);
         }
         let (now, max_qos) = (self.turn.now, self.limits.capabilities.max_qos);
         if self
@@ -148,13 +148,13 @@ impl Shard {
             .is_some_and(|entry| self.authorizer.review_will(entry, offline, now, &mut findings))
         {
             self.delete_will(slot);
-            self.save(slot);
+            self.save_session(slot);
             self.counters.inc(Metric::PublishAuthError);
         }
         let split =
             self.sessions.at(slot).map(|entry| self.authorizer.decide_postponed(entry, max_qos, now, &mut findings));
         if let Some((decided, postponed)) = split.filter(|(decided, _)| !decided.is_empty()) {
-            self.subscribe_automatically(slot, &decided, postponed);
+            self.add_auto_subscriptions(slot, &decided, postponed);
         }
         findings
     }
@@ -164,12 +164,12 @@ impl Shard {
         let Some(entry) = self.sessions.at_mut(slot).filter(changes) else { return };
         entry.session.set_on_hold(is_on_hold);
         if !is_on_hold {
-            self.members_return(slot);
+            self.set_member_online(slot);
             self.refill(slot);
         }
     }
 
-    fn revoke_denied(&mut self, slot: u32, offline: Option<&Decisions>) -> Findings {
+    fn revoke_denied(&mut self, slot: u32, offline: Option<&DecisionCache>) -> Findings {
         let mut findings = Findings::default();
         let Some(entry) = self.sessions.at_mut(slot).filter(|_| self.authorizer.policy().restricts_subscribers())
         else {
@@ -178,9 +178,9 @@ impl Shard {
         let denied = self.authorizer.revoke_subscriptions(entry, offline, self.turn.now, &mut findings);
         if !denied.is_empty() {
             // A revoked member may never acknowledge its messages.
-            let left = self.reclaim(slot, denied.iter().cloned(), true);
+            let left = self.take_undelivered(slot, denied.iter().cloned(), true);
             self.unsubscribe(slot, &denied);
-            self.pass_on(slot, left);
+            self.reassign(slot, left);
             findings.subscriptions = denied.len() as u64;
             self.counters.add(Metric::AuthorizationRevoked, findings.subscriptions);
         }
@@ -191,7 +191,7 @@ impl Shard {
     fn drop_denied_messages(
         &mut self,
         slot: u32,
-        offline: Option<&Decisions>,
+        offline: Option<&DecisionCache>,
         denied: &[Granted],
         findings: &mut Findings,
     ) {
@@ -201,29 +201,29 @@ impl Shard {
             return;
         }
         findings.messages = entry.session.drop_forbidden(|topic| forbidden.contains(topic), &mut self.out) as u64;
-        entry.history.lost(findings.messages);
-        self.note_changes(slot);
+        entry.history.add_dropped(findings.messages);
+        self.record_changes(slot);
         self.counters.add(Metric::DeliveryDropped, findings.messages);
         self.counters.add(Metric::DeliveryDroppedForbidden, findings.messages);
     }
 
     /// Removes the queued messages of the subscriptions that a denied SUBSCRIBE has ended.
     pub(super) fn clean_up_revoked(&mut self, slot: u32, denied: &[Granted]) {
-        let left = self.reclaim(slot, denied.iter().cloned(), true);
-        self.pass_on(slot, left);
+        let left = self.take_undelivered(slot, denied.iter().cloned(), true);
+        self.reassign(slot, left);
         self.drop_denied_messages(slot, None, denied, &mut Findings::default());
         self.counters.add(Metric::AuthorizationRevoked, denied.len() as u64);
     }
 
-    pub(crate) fn exchange_rules(&mut self) -> Arc<Rules> {
+    pub(crate) fn reload_policy(&mut self) -> Arc<Policy> {
         self.authorizer.replace_policy(self.shared.access.rules())
     }
 
-    pub(crate) fn review(&mut self, place: u32) -> (Option<u32>, Reviewed) {
+    pub(crate) fn review_page(&mut self, place: u32) -> (Option<u32>, ReviewCounts) {
         self.begin_turn();
         let mut slots = Vec::new();
         let mut next = self.sessions.walk(place, REVIEW_PAGE_SIZE, |slot, _| slots.push(slot));
-        let (mut reviewed, mut looked_at) = (Reviewed::default(), 0);
+        let (mut reviewed, mut looked_at) = (ReviewCounts::default(), 0);
         for slot in slots {
             if looked_at >= REVIEW_PAGE_SIZE {
                 next = Some(slot);
@@ -231,17 +231,17 @@ impl Shard {
             }
             let Some(entry) = self.sessions.at(slot) else { continue };
             looked_at += 1 + entry.session.subscriptions().count() + entry.session.depths().2;
-            reviewed.add(self.review_one(slot));
+            reviewed.add(self.review_session(slot));
         }
         (next, reviewed)
     }
 
-    pub(crate) fn review_some(&mut self, place: u32, is_meant: &IsMeant) -> (Option<u32>, Reviewed) {
+    pub(crate) fn review_matching(&mut self, place: u32, is_meant: &SessionFilter) -> (Option<u32>, ReviewCounts) {
         self.begin_turn();
         if place == 0 {
             self.drop_revoked_delayed(is_meant);
         }
-        let (mut slots, mut reviewed, rules) = (Vec::new(), Reviewed::default(), self.authorizer.policy().clone());
+        let (mut slots, mut reviewed, rules) = (Vec::new(), ReviewCounts::default(), self.authorizer.policy().clone());
         let next = self.sessions.walk(place, LOGIN_PAGE_SIZE, |slot, entry| {
             if is_meant(&rules, entry.session.client_id(), &entry.identity) {
                 slots.push(slot);
@@ -251,13 +251,13 @@ impl Shard {
             if reviewed.closed >= MAX_CLOSED_PER_TURN {
                 return (Some(slot), reviewed);
             }
-            reviewed.add(self.review_one(slot));
+            reviewed.add(self.review_session(slot));
         }
         (next, reviewed)
     }
 
-    fn review_one(&mut self, slot: u32) -> Reviewed {
-        let mut reviewed = Reviewed::default();
+    fn review_session(&mut self, slot: u32) -> ReviewCounts {
+        let mut reviewed = ReviewCounts::default();
         let Some(entry) = self.sessions.at_mut(slot) else { return reviewed };
         self.authorizer.policy().renew(&mut entry.identity);
         self.authorizer.policy().add_client_rules(entry.session.client_id(), &mut entry.identity);
@@ -265,21 +265,21 @@ impl Shard {
         let is_from_somewhere = records::ip(&entry.identity).is_some();
         let is_connected = entry.conn.is_some();
         match self.authorizer.policy().standing(entry.session.client_id(), &entry.identity) {
-            Standing::Gone => {
-                self.say_and_drop(slot, ReasonCode::NotAuthorized);
-                self.end(slot, Metric::SessionTerminated);
+            LoginStatus::Gone => {
+                self.disconnect(slot, ReasonCode::NotAuthorized);
+                self.end_session(slot, Metric::SessionTerminated);
                 reviewed.sessions = 1;
                 reviewed.closed = u64::from(is_connected);
             }
-            Standing::Closed if is_connected => {
-                self.say_and_drop(slot, ReasonCode::NotAuthorized);
+            LoginStatus::Closed if is_connected => {
+                self.disconnect(slot, ReasonCode::NotAuthorized);
                 reviewed.closed = 1;
             }
-            Standing::Stands if is_from_somewhere => {
+            LoginStatus::Stands if is_from_somewhere => {
                 self.set_quota(slot);
                 (reviewed.subscriptions, reviewed.messages) = self.begin_review(slot);
             }
-            Standing::Stands | Standing::Closed => {}
+            LoginStatus::Stands | LoginStatus::Closed => {}
         }
         self.drop_revoked_will(slot);
         reviewed
@@ -297,7 +297,7 @@ impl Shard {
             if conn.is_some_and(|conn| conn.connected.is_revoked(&conn.transport)) {
                 self.counters.inc(Metric::TlsRevoked);
                 self.log().closed(slot, &REVOKED);
-                self.say_and_drop(slot, ReasonCode::NotAuthorized);
+                self.disconnect(slot, ReasonCode::NotAuthorized);
                 closed += 1;
             }
             self.drop_revoked_will(slot);
@@ -311,21 +311,21 @@ impl Shard {
     fn drop_revoked_will(&mut self, slot: u32) {
         let Some(entry) = self.sessions.at(slot).filter(|entry| entry.session.will().is_some()) else { return };
         if entry.conn.is_none()
-            && self.authorizer.policy().is_revoked_for_good(entry.session.client_id(), &entry.identity)
+            && self.authorizer.policy().is_permanently_revoked(entry.session.client_id(), &entry.identity)
         {
             self.delete_will(slot);
-            self.save(slot);
+            self.save_session(slot);
             self.counters.inc(Metric::PublishAuthError);
         }
     }
 
-    fn drop_revoked_delayed(&mut self, is_meant: &dyn Fn(&Rules, &str, &Identity) -> bool) {
+    fn drop_revoked_delayed(&mut self, is_meant: &dyn Fn(&Policy, &str, &Identity) -> bool) {
         let (policy, mut checked) = (self.authorizer.policy(), HashMap::<Arc<str>, (Identity, bool)>::default());
         let is_revoked = |DelayedMessage { client_id, identity, .. }: &DelayedMessage| match checked.get(client_id) {
             Some((last, is_revoked)) if last == identity => *is_revoked,
             _ if !is_meant(policy, client_id, identity) => false,
             _ => {
-                let is_revoked = policy.is_revoked_for_good(client_id, identity);
+                let is_revoked = policy.is_permanently_revoked(client_id, identity);
                 checked.insert(client_id.clone(), (identity.clone(), is_revoked));
                 is_revoked
             }

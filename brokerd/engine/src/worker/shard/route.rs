@@ -3,14 +3,14 @@
 
 use std::sync::Arc;
 
-use brokerd_access::auth::{Identity, Known, Recheck};
+use brokerd_access::auth::{CacheView, Identity, Recheck};
 use brokerd_base::metrics::Metric;
 use brokerd_base::registry::{Service, event_order, is_sent_once, is_will};
 use brokerd_base::retain::Full;
 use brokerd_base::router;
 use brokerd_base::router::{
-    Chosen, ForGroup, LogEntry, Mailboxes, Matches, Outbound, PeerSet, PeerSlot, Share, Subscriber, Target, Ticket,
-    publisher_key,
+    GroupDelivery, GroupTarget, LogEntry, Mailboxes, Matches, Outbound, PeerSet, PeerSlot, Share, Subscriber, Target,
+    Ticket, publisher_key,
 };
 use brokerd_base::time::wall_nanos;
 use mqtt::message::SharedMessage;
@@ -19,7 +19,7 @@ use mqtt::{Message, MessageId, Qos, topic};
 
 use crate::worker::parts::client_log::limit_texts;
 use crate::worker::parts::delayed::OPERATOR;
-use crate::worker::parts::rule_runner::{RULE, Sender};
+use crate::worker::parts::rule_runner::{RULE_CLIENT_ID, Sender};
 use crate::worker::shard::Shard;
 use crate::worker::shard::groups::share_for_peer;
 
@@ -28,7 +28,7 @@ pub(crate) struct Routed {
     /// Identifies the publication in later confirmations, if any are awaited.
     pub(crate) ticket: Option<Ticket>,
     /// Whether all receivers are on this node, and none is a shared group member, which might pass the message on.
-    pub(crate) is_all_here: bool,
+    pub(crate) is_all_local: bool,
     /// Whether this turn commits the message to the outbox.
     pub(crate) is_in_outbox: bool,
 }
@@ -42,7 +42,7 @@ impl Shard {
 
     /// Publishes a will or a delayed message, if the client still has the permission. That was last checked when the
     /// client sent the message, possibly long ago. The message already has its id. For `ticket`, see [`Self::route`].
-    pub(super) fn publish_late(
+    pub(super) fn publish_detached(
         &mut self,
         client_id: &str,
         identity: &Identity,
@@ -51,21 +51,21 @@ impl Shard {
     ) -> Routed {
         let is_allowed = |shard: &Self| {
             // The caller has asked the external sources.
-            let result = shard.authorizer.recheck_publication(client_id, identity, &message, Known::default());
+            let result = shard.authorizer.recheck_publication(client_id, identity, &message, CacheView::default());
             matches!(result, Recheck::Allow | Recheck::Ask(_))
         };
         let sender = match client_id {
             OPERATOR => Some(Sender::Operator),
-            RULE => None,
-            _ => Some(Sender::Absent(client_id, identity)),
+            RULE_CLIENT_ID => None,
+            _ => Some(Sender::Offline(client_id, identity)),
         };
-        let is_of_client = matches!(sender, Some(Sender::Absent(..)));
+        let is_of_client = matches!(sender, Some(Sender::Offline(..)));
         if is_of_client && !self.count_decision(is_allowed(self)) {
             self.counters.inc(Metric::PublishAuthError);
             return Routed::default();
         }
         if topic::is_delayed(message.topic()) {
-            self.delay(client_id.into(), identity.clone(), &message);
+            self.schedule_delayed(client_id.into(), identity.clone(), &message);
             return Routed::default();
         }
         let ruled = match sender.and_then(|sender| self.run_rules(&message, message.topic(), sender)) {
@@ -85,7 +85,7 @@ impl Shard {
             None => self.route(&message, message.topic(), retained_at, own, publisher, ticket),
             Some(ruled) => {
                 let awaited = ticket(self, 1);
-                let ticket = awaited.or_else(|| self.ticket_of_nobody(&ruled));
+                let ticket = awaited.or_else(|| self.detached_ticket(&ruled));
                 let routed = self.route_with_outputs(*ruled, None, ticket, |shard, ticket| {
                     shard.route(&message, message.topic(), retained_at, own, publisher, ticket)
                 });
@@ -98,13 +98,13 @@ impl Shard {
 
     /// A copy that names the publisher only if a bridge wants it. `None` if the message needs no change.
     pub(super) fn with_publisher(&self, message: &Message, publisher: Option<Publisher<'_>>) -> Option<Message> {
-        let (wanted, name) = (&self.shared.settings.publishers_wanted, message.topic());
+        let (wanted, name) = (&self.shared.settings.publisher_filters, message.topic());
         let publisher = publisher.filter(|_| wanted.iter().any(|filter| topic::matches(filter, name)));
         (publisher.is_some() || message.has_publisher()).then(|| message.with_publisher(publisher))
     }
 
     #[inline(never)]
-    pub(super) fn name_publisher_of(&self, slot: u32, message: &mut SharedMessage) {
+    pub(super) fn add_publisher(&self, slot: u32, message: &mut SharedMessage) {
         let entry = self.sessions.at(slot).filter(|entry| !entry.is_bridge());
         let publisher =
             entry.map(|entry| Publisher { client_id: entry.session.client_id(), username: entry.username() });
@@ -116,17 +116,17 @@ impl Shard {
     /// Retains a message on this node. Returns its timestamp, under which peers retain it too.
     pub(super) fn retain(&mut self, message: &SharedMessage) -> Option<u64> {
         self.counters.inc(Metric::MessagesRetained);
-        let clock = &self.shared.hybrid;
+        let clock = &self.shared.hybrid_clock;
         match self.shared.retained.set_at(message.clone(), |floor| clock.above(floor)) {
             Ok((stamp, what)) => {
                 if self.shared.store.is_some() {
-                    self.note_retained(message, stamp, &what);
+                    self.store_retained(message, stamp, &what);
                 }
                 Some(stamp.hlc)
             }
             Err(Full) => {
                 self.counters.inc(Metric::RetainedFull);
-                let limit = limit_texts::of_retained(&self.shared.retained, message.heap_size());
+                let limit = limit_texts::retained_limit(&self.shared.retained, message.heap_size());
                 self.log().node_limit("retained messages", &limit);
                 None
             }
@@ -146,9 +146,9 @@ impl Shard {
         publisher: Option<u64>,
         ticket: impl FnOnce(&mut Self, u32) -> Option<Ticket>,
     ) -> Routed {
-        if self.turn.service.is_replicated() && self.must_queue(message) {
+        if self.turn.service.is_replicated() && self.needs_outbox(message) {
             let ticket = ticket(self, 1);
-            return self.queue(message, retained_at, (from, publisher), ticket);
+            return self.route_via_outbox(message, retained_at, (from, publisher), ticket);
         }
         self.route_now(message, topic, retained_at, from, publisher, ticket)
     }
@@ -172,14 +172,14 @@ impl Shard {
         self.shared.index.matches(topic, &mut matches);
         if matches.local_filters > 1 {
             matches.local.sort_unstable_by_key(|subscriber| (subscriber.worker, subscriber.session, subscriber.serial));
-        } else if self.shared.boxes.workers() > 1 {
+        } else if self.shared.mailboxes.workers() > 1 {
             // Group the subscribers into one batch per worker.
             matches.local.sort_unstable_by_key(|subscriber| subscriber.worker);
         }
-        let key = self.choose_members(topic, from, publisher, self.turn.living, &mut matches.shared);
-        if self.turn.living != self.turn.up && message.qos != Qos::AtMostOnce {
+        let key = self.choose_members(topic, from, publisher, self.turn.alive, &mut matches.shared);
+        if self.turn.alive != self.turn.up && message.qos != Qos::AtMostOnce {
             // A group may have members only on failed nodes. Its message then waits for their sessions.
-            let held = self.turn.living.iter().fold(self.turn.up, PeerSet::without);
+            let held = self.turn.alive.iter().fold(self.turn.up, PeerSet::without);
             self.choose_remaining_members(topic, key, held, &mut matches.shared);
         }
         let with_members = matches.shared.iter().fold(PeerSet::default(), |peers, chosen| match chosen.target {
@@ -191,9 +191,9 @@ impl Shard {
         if self.turn.is_logging && message.qos != Qos::AtMostOnce {
             self.log_for_partition(message, &mut matches, publisher.unwrap_or(key));
         }
-        let is_kept = !self.turn.away.is_empty()
+        let is_kept = !self.turn.down.is_empty()
             && message.qos != Qos::AtMostOnce
-            && self.keep_for_away_peers(message, &mut matches, retained_at, key, publisher);
+            && self.queue_for_down_peers(message, &mut matches, retained_at, key, publisher);
         if matches.local.is_empty() && matches.shared.is_empty() && peers.is_empty() && !is_kept {
             self.counters.inc(Metric::MessagesDropped);
             self.counters.inc(Metric::DroppedNoSubscribers);
@@ -214,14 +214,14 @@ impl Shard {
             self.keep_for_offline_store(message, publisher.unwrap_or(key), &matches.shared);
         }
         let is_all_here = peers.is_empty() && !is_kept && matches.shared.is_empty();
-        let elsewhere = self.kept_elsewhere(&matches);
+        let elsewhere = self.worker_confirmations(&matches);
         if message.qos == Qos::ExactlyOnce && !self.turn.service.is_replicated() {
             self.journal.begin_transaction();
         }
         let count = peers.len() + elsewhere;
         // A will does not wait for slow consumers, because a CONNECT may wait for the will.
         let is_will = is_will(message.id);
-        let is_filling = self.backpressure.backlogs_of_node() > 0 && !is_will;
+        let is_filling = self.backpressure.backlog_count() > 0 && !is_will;
         let mut held = if is_filling { self.slow_receivers(&matches, from) } else { Vec::new() };
         if message.qos == Qos::AtMostOnce {
             held.clear(); // QoS 0 has no acknowledgement that could wait
@@ -230,38 +230,38 @@ impl Shard {
         if self.shared.store.is_some() && self.is_urgent(message, from) {
             self.turn.is_urgent = true;
         }
-        let waits_for_itself = self.waits_for_itself(from, count);
+        let waits_for_itself = self.needs_own_commit(from, count);
         let count = count + u32::from(waits_for_itself);
         let is_awaited = count > 0 && (message.qos != Qos::AtMostOnce || is_will);
         let ticket = if is_awaited { ticket(self, count) } else { None };
         for of_worker in matches.local.chunk_by(|a, b| a.worker == b.worker) {
             let worker = of_worker[0].worker;
             if worker != self.worker {
-                self.hand_over(worker, message, of_worker, None, from, ticket);
+                self.send_to_worker(worker, message, of_worker, None, from, ticket);
             } else if self.presence.admits(message.id, &self.counters) {
-                self.deliver_here(message, of_worker, from, self.indexing.is_behind());
+                self.deliver_local(message, of_worker, from, self.indexing.is_behind());
             }
         }
-        self.serve_members(message, &matches.shared, key, from, ticket);
+        self.deliver_to_groups(message, &matches.shared, key, from, ticket);
         if !peers.is_empty() {
             let told = publisher.map(|key| Arc::new(Share { key, ..Share::default() }));
             let floor = self.outbox.floor();
             let share = |peer, flooded| {
                 share_for_peer(peer, plain, flooded, &matches.shared, (key, floor)).or_else(|| told.clone())
             };
-            self.hand_to_peers(message, retained_at, peers, ticket, from, share);
+            self.send_to_peers(message, retained_at, peers, ticket, from, share);
         }
-        self.wait_for(&held, ticket);
+        self.wait_for_receivers(&held, ticket);
         if waits_for_itself {
             self.confirm_with_batch(ticket);
         }
         self.turn.matches = matches;
-        Routed { ticket, is_all_here, is_in_outbox: false }
+        Routed { ticket, is_all_local: is_all_here, is_in_outbox: false }
     }
 
     /// Queues a message for the sessions of peers that are down. Returns whether they may have plain subscribers.
     #[cold]
-    fn keep_for_away_peers(
+    fn queue_for_down_peers(
         &mut self,
         message: &SharedMessage,
         matches: &mut Matches,
@@ -269,10 +269,10 @@ impl Shard {
         key: u64,
         publisher: Option<u64>,
     ) -> bool {
-        self.serve_members_of_away_peers(message, key, &mut matches.shared);
+        self.queue_for_down_members(message, key, &mut matches.shared);
         let served = || matches.shared.iter().map(|chosen| chosen.group.clone()).collect();
-        let unmet = self.shared.forward.unmet().intersection(self.turn.away);
-        let peers = matches.remote.intersection(self.turn.away).union(unmet);
+        let unmet = self.shared.forward.unmet().intersection(self.turn.down);
+        let peers = matches.remote.intersection(self.turn.down).union(unmet);
         for peer in peers.iter() {
             let share = match unmet.contains(peer) {
                 // Its groups are unknown here, as those of a flooded peer are.
@@ -280,7 +280,7 @@ impl Shard {
                 false => publisher.map(|key| Share { key, ..Share::default() }),
             };
             let share = share.map(Arc::new);
-            self.turn.send(peer, Outbound { message: message.clone(), ticket: None, share, retained_at });
+            self.turn.push_to_peer(peer, Outbound { message: message.clone(), ticket: None, share, retained_at });
             self.flush_soon();
         }
         !peers.is_empty()
@@ -289,32 +289,33 @@ impl Shard {
     /// Whether the acknowledgement needs a confirmation of this worker's own batch. An acknowledgement that is sent in
     /// this turn waits for the batch anyway. It is sent in a later turn if it waits for other receivers, or for an
     /// earlier acknowledgement.
-    pub(super) fn waits_for_itself(&self, from: Option<u32>, others: u32) -> bool {
+    pub(super) fn needs_own_commit(&self, from: Option<u32>, others: u32) -> bool {
         let owed = || from.and_then(|slot| self.sessions.at(slot)).map_or(0, |entry| entry.session.owed());
         self.shared.store.is_some() && (others > 0 || owed() > 1)
     }
 
     /// How many deliveries other workers must confirm as stored.
-    fn kept_elsewhere(&self, matches: &Matches) -> u32 {
+    fn worker_confirmations(&self, matches: &Matches) -> u32 {
         if self.shared.store.is_none() {
             return 0;
         }
         let others = matches.local.chunk_by(|a, b| a.worker == b.worker).filter(|of| of[0].worker != self.worker);
-        let is_other = |chosen: &&Chosen| matches!(chosen.target, Target::Here(member) if member.worker != self.worker);
+        let is_other =
+            |chosen: &&GroupTarget| matches!(chosen.target, Target::Here(member) if member.worker != self.worker);
         let count = others.count() + matches.shared.iter().filter(is_other).count();
         u32::try_from(count).unwrap_or(u32::MAX)
     }
 
-    pub(super) fn hand_over(
+    pub(super) fn send_to_worker(
         &mut self,
         worker: u16,
         message: &SharedMessage,
         subscribers: &[Subscriber],
-        shared: Option<ForGroup>,
+        shared: Option<GroupDelivery>,
         from: Option<u32>,
         ticket: Option<Ticket>,
     ) {
-        if self.shared.boxes.is_full(worker) {
+        if self.shared.mailboxes.is_full(worker) {
             self.backpressure.set_to_pause(from);
         }
         let (message, subscribers) = (message.clone(), subscribers.into());
@@ -330,10 +331,10 @@ impl Shard {
     /// publisher.
     pub(super) fn is_urgent(&self, message: &Message, from: Option<u32>) -> bool {
         let publisher = from.and_then(|slot| self.sessions.at(slot));
-        message.qos == Qos::ExactlyOnce || publisher.is_none_or(|entry| entry.has_just_got_puback(self.turn.now))
+        message.qos == Qos::ExactlyOnce || publisher.is_none_or(|entry| entry.just_got_puback(self.turn.now))
     }
 
-    pub(super) fn hand_to_peers(
+    pub(super) fn send_to_peers(
         &mut self,
         message: &SharedMessage,
         retained_at: u64,
@@ -343,7 +344,7 @@ impl Shard {
         share: impl Fn(PeerSlot, PeerSet) -> Option<Arc<Share>>,
     ) {
         if self.shared.forward.is_any_congested(peers) {
-            self.pause_feeder(from, peers);
+            self.pause_for_peers(from, peers);
         }
         if self.is_urgent(message, from) {
             self.turn.urgent_peers = self.turn.urgent_peers.union(peers);
@@ -351,7 +352,7 @@ impl Shard {
         let flooded = peers.intersection(self.turn.flood);
         for peer in peers.iter() {
             let share = share(peer, flooded);
-            self.turn.send(peer, Outbound { message: message.clone(), ticket, share, retained_at });
+            self.turn.push_to_peer(peer, Outbound { message: message.clone(), ticket, share, retained_at });
         }
         self.counters.add(Metric::Floods, u64::from(flooded.len()));
         self.flush_soon();
@@ -360,12 +361,13 @@ impl Shard {
     pub(super) fn post_to_workers(&mut self) {
         for (worker, batch) in self.turn.to_workers.iter_mut().enumerate() {
             if !batch.is_empty() {
-                let transaction = self.journal.transaction().inspect(|transaction| transaction.invite()).cloned();
+                let transaction =
+                    self.journal.transaction().inspect(|transaction| transaction.expect_worker()).cloned();
                 let tickets = std::mem::take(&mut self.turn.receipts[worker]);
-                let done = (!tickets.is_empty()).then(|| self.shared.boxes.receipt(tickets));
+                let done = (!tickets.is_empty()).then(|| self.shared.mailboxes.new_receipt(tickets));
                 done.iter().filter(|_| !self.turn.is_urgent).for_each(|done| done.allow_delay());
                 let worker = u16::try_from(worker).unwrap_or(0);
-                self.shared.boxes.deliver_in_transaction(worker, std::mem::take(batch), done, transaction);
+                self.shared.mailboxes.deliver_in_transaction(worker, std::mem::take(batch), done, transaction);
             }
         }
         if self.journal.close_transaction(self.worker) {
@@ -396,7 +398,7 @@ impl Shard {
         }
     }
 
-    pub(crate) fn count_not_kept(&self, messages: u64) {
+    pub(crate) fn count_unstored(&self, messages: u64) {
         self.counters.add(Metric::MessagesDropped, messages);
         self.counters.add(Metric::StoreRefused, messages);
     }
@@ -413,13 +415,13 @@ impl Shard {
             self.last_sequence += 1;
             position = MessageId { origin: self.shared.origin, worker: self.worker, sequence: self.last_sequence };
         }
-        let is_expected = !matches.remote.intersection(self.turn.away.union(self.turn.flood)).is_empty();
+        let is_expected = !matches.remote.intersection(self.turn.down.union(self.turn.flood)).is_empty();
         self.shared.forward.log(LogEntry::new(position, message.clone(), key), is_expected);
     }
 
     /// The last member of such a group may be on any unreachable peer. The chosen peer passes the message on if it has none.
-    fn serve_withdrawn_groups(&mut self, message: &SharedMessage, chosen: &mut Vec<Chosen>, key: u64) {
-        let (flood, away) = (self.turn.flood, self.turn.away);
+    fn serve_withdrawn_groups(&mut self, message: &SharedMessage, chosen: &mut Vec<GroupTarget>, key: u64) {
+        let (flood, away) = (self.turn.flood, self.turn.down);
         let Some(peer) = flood.iter().chain(away.iter()).next() else { return };
         for group in self.shared.forward.withdrawn_groups(message.topic()) {
             let has_away_member = || !self.shared.index.groups().holders(&group).1.intersection(away).is_empty();
@@ -427,15 +429,19 @@ impl Shard {
                 continue;
             }
             if flood.is_empty() {
-                self.keep_for_member(peer, message, ForGroup { group: group.clone(), key, hops: 0, floor: 0 });
+                self.queue_for_peer_member(
+                    peer,
+                    message,
+                    GroupDelivery { group: group.clone(), key, hops: 0, floor: 0 },
+                );
             }
-            chosen.push(Chosen { group, target: Target::There(peer) });
+            chosen.push(GroupTarget { group, target: Target::There(peer) });
         }
     }
 }
 
 /// Whether mosquitto's bridges publish their status to this topic, also as a will (`notifications`, on by default).
-pub(crate) fn is_notice(topic: &str) -> bool {
+pub(crate) fn is_bridge_status(topic: &str) -> bool {
     topic.starts_with("$SYS/broker/connection/")
 }
 

@@ -6,13 +6,13 @@ use std::sync::Arc;
 use brokerd_access::auth::{Identity, Principal};
 use brokerd_base::metrics::Metric;
 use brokerd_base::router::{Mailboxes, Outcome, Ticket};
-use brokerd_base::rulebook::Active;
+use brokerd_base::rulebook::ActiveRules;
 use mqtt::message::SharedMessage;
 use mqtt::{Message, Qos, ReasonCode, topic};
 use rules::{Context, Destination, MAX_STEPS, Output};
 use tokio::sync::oneshot;
 
-use crate::worker::parts::rule_runner::{RULE, Ruled, Sender};
+use crate::worker::parts::rule_runner::{RULE_CLIENT_ID, RuleResult, Sender};
 use crate::worker::shard::Shard;
 use crate::worker::shard::route::Routed;
 use crate::worker::turn::Waiting;
@@ -29,14 +29,14 @@ pub(crate) struct EventBatch {
 impl Shard {
     /// Returns `None` if the rules do not affect the message.
     #[inline]
-    pub(super) fn run_rules(&mut self, message: &Message, topic: &str, sender: Sender<'_>) -> Option<Box<Ruled>> {
+    pub(super) fn run_rules(&mut self, message: &Message, topic: &str, sender: Sender<'_>) -> Option<Box<RuleResult>> {
         let is_of_bridge =
             || matches!(sender, Sender::Connected(slot) if self.sessions.at(slot).is_some_and(|it| it.is_bridge()));
         if self.rule_runner.may_match(topic, is_of_bridge) { self.run_matching(message, topic, sender) } else { None }
     }
 
     #[inline(never)]
-    fn run_matching(&mut self, message: &Message, topic: &str, sender: Sender<'_>) -> Option<Box<Ruled>> {
+    fn run_matching(&mut self, message: &Message, topic: &str, sender: Sender<'_>) -> Option<Box<RuleResult>> {
         let (ruled, steps) =
             self.rule_runner.run(&self.sessions, message, topic, sender, &self.shared.settings.decode, self.turn.now);
 
@@ -48,57 +48,57 @@ impl Shard {
             self.indexing.defer(session);
             self.flush_soon();
         }
-        if matches!(sender, Sender::Absent(..)) && self.rule_runner.charge((None, self.turn.now), steps) {
+        if matches!(sender, Sender::Offline(..)) && self.rule_runner.charge((None, self.turn.now), steps) {
             // One client can make many delayed messages due at once. The pause lasts about as long as the work.
-            const STEPS_OF_MILLISECOND: u64 = 4000;
-            let pause = 1 + steps as u64 / STEPS_OF_MILLISECOND;
+            const STEPS_PER_MILLISECOND: u64 = 4000;
+            let pause = 1 + steps as u64 / STEPS_PER_MILLISECOND;
             self.delayed.pause_until(self.turn.now.after_millis(pause));
         }
         ruled
     }
 
     /// Why an output cannot be accepted. The publisher then gets this reason, and no message is routed.
-    pub(super) fn refusal_of_outputs(&mut self, ruled: &Ruled) -> Option<ReasonCode> {
-        let reason = ruled.outputs.iter().find_map(|output| self.refusal_of(output))?;
+    pub(super) fn outputs_refusal(&mut self, ruled: &RuleResult) -> Option<ReasonCode> {
+        let reason = ruled.outputs.iter().find_map(|output| self.output_refusal(output))?;
         ruled.outputs.iter().for_each(|output| self.rule_runner.count_failed(&ruled.active, output.rule));
         Some(reason)
     }
 
-    fn refusal_of(&mut self, Output { message, destination, .. }: &Output) -> Option<ReasonCode> {
+    fn output_refusal(&mut self, Output { message, destination, .. }: &Output) -> Option<ReasonCode> {
         if *destination == Destination::Nowhere {
             return Some(ReasonCode::ImplementationSpecificError);
         }
         if message.qos == Qos::AtMostOnce {
             return None;
         }
-        let trouble = self.store_trouble().or_else(|| self.cluster_trouble(message.topic()));
+        let trouble = self.store_refusal().or_else(|| self.cluster_refusal(message.topic()));
         let mut is_full = || match topic::is_delayed(message.topic()) {
-            true => !self.delayed.has_room(message.heap_size(), self.shared.settings.delayed),
-            false => self.shared.index.has_full_queues() && self.is_refused(message.topic(), None),
+            true => !self.delayed.has_capacity(message.heap_size(), self.shared.settings.delayed),
+            false => self.shared.index.has_full_queues() && self.hits_full_queue(message.topic(), None),
         };
         trouble.or_else(|| is_full().then_some(ReasonCode::QuotaExceeded))
     }
 
     /// For an original at QoS 0, whose publisher cannot be refused.
-    pub(super) fn drop_refused_outputs(&mut self, ruled: &mut Ruled) {
-        let Ruled { active, outputs, .. } = ruled;
+    pub(super) fn drop_refused_outputs(&mut self, ruled: &mut RuleResult) {
+        let RuleResult { active, outputs, .. } = ruled;
         outputs.retain(|output| {
-            self.refusal_of(output)
-                .inspect(|reason| self.rule_runner.note_lost(active, output.rule, &output.message, *reason))
+            self.output_refusal(output)
+                .inspect(|reason| self.rule_runner.record_lost(active, output.rule, &output.message, *reason))
                 .is_none()
         });
     }
 
     /// A ticket for outputs without a waiting publisher. Peers must confirm them, so that they survive a broken link.
-    pub(super) fn ticket_of_nobody(&mut self, ruled: &Ruled) -> Option<Ticket> {
+    pub(super) fn detached_ticket(&mut self, ruled: &RuleResult) -> Option<Ticket> {
         let is_needed = ruled.outputs.iter().any(|output| output.message.qos != Qos::AtMostOnce);
-        is_needed.then(|| self.turn.wait(self.worker, Waiting::redispatched(None, 1)))
+        is_needed.then(|| self.turn.add_waiter(self.worker, Waiting::redispatched(None, 1)))
     }
 
     /// Routes the outputs of a rule that has rejected the original.
-    pub(super) fn route_outputs_alone(&mut self, mut ruled: Ruled, from: Option<u32>) {
+    pub(super) fn route_outputs_alone(&mut self, mut ruled: RuleResult, from: Option<u32>) {
         self.drop_refused_outputs(&mut ruled);
-        let ticket = self.ticket_of_nobody(&ruled);
+        let ticket = self.detached_ticket(&ruled);
         self.route_with_outputs(ruled, from, ticket, |_, _| Routed::default());
     }
 
@@ -106,12 +106,12 @@ impl Shard {
     /// function. `ticket` must wait for one confirmation. It is settled when all receivers have confirmed.
     pub(super) fn route_with_outputs(
         &mut self,
-        ruled: Ruled,
+        ruled: RuleResult,
         from: Option<u32>,
         ticket: Option<Ticket>,
         route: impl FnOnce(&mut Self, &mut dyn FnMut(&mut Self, u32) -> Option<Ticket>) -> Routed,
     ) -> Routed {
-        self.backpressure.take_fed_full_peer();
+        self.backpressure.take_hit_full_peer();
         let mut share = |shard: &mut Self, count| ticket.inspect(|ticket| shard.turn.wait_for_more(*ticket, count));
         let mut routed = route(self, &mut share);
         let (is_in_outbox, to_pause) = (routed.is_in_outbox, self.backpressure.to_pause());
@@ -120,12 +120,12 @@ impl Shard {
             // The original is not routed again after a crash, so its outputs belong into the same commit.
             let of_output = if is_in_outbox && message.qos != Qos::AtMostOnce {
                 let ticket = share(self, 1);
-                self.queue_stored(&message, retained_at, ticket)
+                self.store_in_outbox(&message, retained_at, ticket)
             } else {
                 // No Local does not apply, because the rule is the publisher.
                 self.route(&message, message.topic(), retained_at, None, None, share)
             };
-            routed.is_all_here &= of_output.is_all_here || message.qos == Qos::AtMostOnce;
+            routed.is_all_local &= of_output.is_all_local || message.qos == Qos::AtMostOnce;
             routed.ticket = routed.ticket.or(of_output.ticket);
         }
         let to_pause = if self.is_congested() { from } else { to_pause };
@@ -134,31 +134,31 @@ impl Shard {
         if self.shared.store.is_some() {
             self.confirm_with_batch(Some(ticket));
         } else if routed.ticket.is_some() {
-            self.shared.boxes.settled(self.worker, vec![(ticket.token, Outcome::Done)]);
+            self.shared.mailboxes.settled(self.worker, vec![(ticket.token, Outcome::Done)]);
         } else {
-            self.turn.give_up(ticket);
+            self.turn.cancel_wait(ticket);
             return routed;
         }
         Routed { ticket: Some(ticket), ..routed }
     }
 
     pub(super) fn is_congested(&mut self) -> bool {
-        let boxes = &self.shared.boxes;
+        let boxes = &self.shared.mailboxes;
         self.outbox.is_full()
-            || self.backpressure.take_fed_full_peer()
+            || self.backpressure.take_hit_full_peer()
             || (0..boxes.iter().len()).any(|it| boxes.is_full(it as u16))
     }
 
     /// Returns the message to route, and when it was retained.
-    fn prepare_output(&mut self, active: &Active, output: Output) -> Option<(SharedMessage, u64)> {
+    fn prepare_output(&mut self, active: &ActiveRules, output: Output) -> Option<(SharedMessage, u64)> {
         let Output { rule, mut message, expires_in, .. } = self.rule_runner.take_routable(active, output)?;
-        self.identify(&mut message);
+        self.assign_id(&mut message);
         message.expires_at = expires_in.map(|seconds| self.turn.now.after_secs(seconds.into()));
         if topic::is_delayed(message.topic()) {
             let nobody = Identity::new(Principal::Anonymous, std::net::Ipv4Addr::UNSPECIFIED.into());
-            let reason = self.delay(RULE.into(), nobody, &message);
+            let reason = self.schedule_delayed(RULE_CLIENT_ID.into(), nobody, &message);
             if reason.is_error() {
-                self.rule_runner.note_lost(active, rule, &message, reason);
+                self.rule_runner.record_lost(active, rule, &message, reason);
             }
             return None;
         }
@@ -181,11 +181,12 @@ impl Shard {
                 piece.confirmations.push(None);
                 continue;
             };
-            piece.refusal = self.refusal_of_outputs(&ruled);
+            piece.refusal = self.outputs_refusal(&ruled);
             if piece.refusal.is_none() {
                 let (told, confirmation) = oneshot::channel();
-                let ticket =
-                    self.turn.wait(self.worker, Waiting::Published { told, remaining: 1, worst: Outcome::Done });
+                let ticket = self
+                    .turn
+                    .add_waiter(self.worker, Waiting::Operator { result_tx: told, remaining: 1, worst: Outcome::Done });
                 let routed = self.route_with_outputs(*ruled, None, Some(ticket), |_, _| Routed::default());
                 piece.confirmations.push(routed.ticket.map(|_| confirmation));
             }

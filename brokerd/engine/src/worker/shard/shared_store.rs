@@ -4,7 +4,7 @@
 use std::sync::Arc;
 
 use brokerd_base::metrics::Metric;
-use brokerd_base::registry::{Epoch, Reception, Relayed, Service};
+use brokerd_base::registry::{Epoch, RelayResult, Relayed, Service};
 use brokerd_base::router::OnDelivered;
 use mqtt::ReasonCode;
 use mqtt::message::SharedMessage;
@@ -12,11 +12,11 @@ use mqtt::session::Negotiated;
 use platform::hash::HashMap;
 use store::{Claimed, Op, SessionHead, Sid, StoreError};
 
-use crate::worker::journal::batches::Kept;
-use crate::worker::journal::moves::Answer;
+use crate::worker::journal::batches::CommitResult;
+use crate::worker::journal::moves::PendingResult;
 use crate::worker::journal::records::{decode_delivery, encode_entry};
 use crate::worker::mailbox::command::Command;
-use crate::worker::sessions::entry::Stay;
+use crate::worker::sessions::entry::MoveState;
 use crate::worker::sessions::table::SessionHandle;
 use crate::worker::shard::Shard;
 
@@ -42,7 +42,7 @@ impl Shard {
     }
 
     /// Submits earlier changes before the claim. Later changes of the session carry the new epoch.
-    pub(crate) fn begin_taking(&mut self, negotiated: &Negotiated, epoch: Epoch, is_clean: bool) -> ClaimStep {
+    pub(crate) fn begin_store_claim(&mut self, negotiated: &Negotiated, epoch: Epoch, is_clean: bool) -> ClaimStep {
         self.begin_turn();
         self.submit();
         let slot = self.sessions.find(&negotiated.client_id);
@@ -71,16 +71,16 @@ impl Shard {
 
     /// Another node has owned the session meanwhile, so the copy here is outdated. Releases the copy, unless another
     /// CONNECT has already claimed a higher epoch.
-    pub(crate) fn was_elsewhere(&mut self, client_id: &str, epoch: Epoch) {
+    pub(crate) fn drop_fenced_copy(&mut self, client_id: &str, epoch: Epoch) {
         let slot = self.sessions.find(client_id);
         let entry = slot.and_then(|slot| self.sessions.at(slot)).filter(|entry| entry.epoch <= epoch);
         if let Some(sid) = entry.and_then(|entry| entry.sid()) {
-            self.lost_to_another(sid);
+            self.release_fenced(sid);
         }
     }
 
     /// The store has no earlier data of the session, or has deleted it. So this node's copy is no longer stored.
-    pub(crate) fn begins_anew(&mut self, client_id: &str, sid: Sid) {
+    pub(crate) fn reset_stored_copy(&mut self, client_id: &str, sid: Sid) {
         let Some(slot) = self.sessions.find(client_id) else { return };
         let Some(entry) = self.sessions.at_mut(slot) else { return };
         if entry.is_departing {
@@ -94,7 +94,7 @@ impl Shard {
 
     /// Restores a claimed session, unless it was here all the time. Returns the handle of an arrived session, and the
     /// version of its routes.
-    pub(crate) fn take_in(
+    pub(crate) fn restore_claimed(
         &mut self,
         client_id: &Arc<str>,
         claimed: Claimed,
@@ -105,11 +105,11 @@ impl Shard {
         if self.sessions.by_id(client_id).is_some_and(|entry| entry.sid() == Some(claimed.sid) && !entry.is_departing) {
             return None;
         }
-        self.drop_outdated(client_id);
+        self.drop_outdated_session(client_id);
         let Claimed { sid, record, queue, received } = claimed;
         self.submit();
         let last = self.journal.last();
-        self.journal.moves.note_arrival(sid, last);
+        self.journal.moves.record_arrival(sid, last);
         let head = SessionHead {
             sid,
             client_id: (&**client_id).into(),
@@ -119,13 +119,13 @@ impl Shard {
             queue,
             received,
         };
-        let (slot, version) = self.restore_session(head, Stay::Settled)?;
+        let (slot, version) = self.restore_session(head, MoveState::Settled)?;
         let entry = self.sessions.at_mut(slot)?;
         if is_connecting {
             let _ = entry.session.missing(); // from now on, new messages keep their bodies in memory
         }
         let (after, session) = (entry.session.kept().last_seq, entry.handle(slot));
-        self.arrived(slot, after, is_connecting);
+        self.begin_arrival(slot, after, is_connecting);
         Some((session, version))
     }
 
@@ -157,7 +157,7 @@ impl Shard {
         if !self.journal.moves.is_store_shared {
             return 0;
         }
-        let copies = self.journal.moves.copies_of(batch);
+        let copies = self.journal.moves.take_copies(batch);
         let mut relays: HashMap<Sid, Relayed> = HashMap::default();
         for copy in copies.into_iter().filter(|copy| fenced.contains(&copy.sid)) {
             let relayed = relays.entry(copy.sid).or_insert_with(|| Relayed {
@@ -168,14 +168,14 @@ impl Shard {
             relayed.entries.push(encode_entry(&copy.entry));
         }
         for sid in fenced {
-            if !self.journal.moves.came_after(*sid, batch) {
-                self.lost_to_another(*sid);
+            if !self.journal.moves.arrived_after(*sid, batch) {
+                self.release_fenced(*sid);
             }
         }
         let count = relays.len();
         for (_, relayed) in relays {
             self.counters.add(Metric::MessagesRelayed, relayed.entries.len() as u64);
-            let elsewhere = self.shared.elsewhere.clone();
+            let elsewhere = self.shared.cluster.clone();
             self.spawn(async move { Command::Relayed { batch, is_done: elsewhere.relay(relayed).await } });
         }
         count
@@ -183,8 +183,8 @@ impl Shard {
 
     /// Releases a session that turned out to belong to another node. This node was not notified, because it was
     /// disconnected or suspended.
-    fn lost_to_another(&mut self, sid: Sid) {
-        let Some(slot) = self.sessions.find_kept(sid) else { return };
+    fn release_fenced(&mut self, sid: Sid) {
+        let Some(slot) = self.sessions.find_by_sid(sid) else { return };
         let Some(entry) = self.sessions.at_mut(slot).filter(|entry| !entry.is_departing) else { return };
         let session = entry.handle(slot);
         entry.session.cancel_will(); // only the new owner may publish it
@@ -195,7 +195,7 @@ impl Shard {
         );
         let is_connected = self.sessions.at(slot).is_some_and(|entry| entry.conn.is_some());
         if is_connected {
-            self.say_and_drop(slot, ReasonCode::SessionTakenOver);
+            self.disconnect(slot, ReasonCode::SessionTakenOver);
         }
         if self.sessions.get(session).is_some() {
             self.depart(slot);
@@ -203,18 +203,18 @@ impl Shard {
     }
 
     /// Accepts messages that another node had for a session of this one. `done` is dropped when they are stored.
-    pub(crate) fn take_relayed(&mut self, relayed: &Relayed, done: Arc<OnDelivered>) -> Option<Reception> {
+    pub(crate) fn take_relayed(&mut self, relayed: &Relayed, done: Arc<OnDelivered>) -> Option<RelayResult> {
         self.begin_turn();
         let is_claimed = self.takeovers.pending().has(&relayed.client_id);
         let slot = self.sessions.find(&relayed.client_id);
         let Some((slot, entry)) = slot.and_then(|slot| Some((slot, self.sessions.at(slot)?))) else {
-            return Some(Reception::NotHere);
+            return Some(RelayResult::NotHere);
         };
         if entry.is_departing || (is_claimed && entry.sid() != Some(Sid(relayed.sid))) {
-            return Some(Reception::NotHere);
+            return Some(RelayResult::NotHere);
         }
         if entry.sid() != Some(Sid(relayed.sid)) {
-            return Some(Reception::Gone);
+            return Some(RelayResult::Gone);
         }
         let (clock, session) = (self.shared.clock(), entry.handle(slot));
         for bytes in &relayed.entries {
@@ -227,20 +227,20 @@ impl Shard {
                 self.step(slot, |session, limits, now, out| session.deliver(&delivery, limits, now, out));
             }
         }
-        self.receipt(Some(done));
+        self.confirm_after_commit(Some(done));
         None
     }
 
     /// Recently arrived sessions that match these messages, and whose queued messages have not been read for comparison
     /// yet.
-    pub(crate) fn unread(&mut self, messages: &[SharedMessage]) -> Vec<(SessionHandle, Sid)> {
+    pub(crate) fn unseen_queues(&mut self, messages: &[SharedMessage]) -> Vec<(SessionHandle, Sid)> {
         let mut slots: Vec<u32> =
-            messages.iter().flat_map(|it| self.own_subscribers(it.topic())).map(|it| it.session).collect();
+            messages.iter().flat_map(|it| self.local_subscribers(it.topic())).map(|it| it.session).collect();
         slots.sort_unstable();
         slots.dedup();
         let unread = |slot: u32| {
             let entry = self.sessions.at(slot)?;
-            let is_unread = self.arrivals.at(&self.sessions, slot).is_some_and(|arrival| !arrival.is_read());
+            let is_unread = self.arrivals.at(&self.sessions, slot).is_some_and(|arrival| !arrival.is_queue_seen());
             Some((entry.handle(slot), entry.sid()?)).filter(|_| is_unread)
         };
         slots.into_iter().filter_map(unread).collect()
@@ -251,22 +251,22 @@ impl Shard {
         self.begin_turn();
 
         for message in messages {
-            let (mut subscribers, Self { arrivals, sessions, .. }) = (self.own_subscribers(message.topic()), &*self);
+            let (mut subscribers, Self { arrivals, sessions, .. }) = (self.local_subscribers(message.topic()), &*self);
             subscribers.retain(|it| {
                 arrivals.at(sessions, it.session).is_some()
                     && arrivals.accepts_forwarded(sessions, it.session, it.serial)
             });
-            self.deliver_here(message, &subscribers, None, true);
+            self.deliver_local(message, &subscribers, None, true);
         }
 
-        self.receipt(Some(done));
+        self.confirm_after_commit(Some(done));
     }
 
     /// Handles the store's answer to a batch. If the store refused messages because their session has moved, they are
     /// forwarded first.
-    pub(super) fn kept(&mut self, kept: Kept) {
+    pub(super) fn handle_commit(&mut self, kept: CommitResult) {
         self.begin_turn();
-        let Kept { number, result, receipts, transactions, unreceived } = kept;
+        let CommitResult { number, result, receipts, transactions, deferred_ops: unreceived } = kept;
         let failure = match &result {
             Ok(outcome) if outcome.is_full => Some(ReasonCode::QuotaExceeded),
             Ok(_) => None,
@@ -277,16 +277,16 @@ impl Shard {
         };
         let fenced = result.map(|outcome| outcome.fenced).unwrap_or_default();
         let relays = self.relay_fenced(number, &fenced);
-        self.journal.moves.answered(Answer {
+        self.journal.moves.push_result(PendingResult {
             number,
             failure,
             receipts,
             relays,
             transactions,
-            unreceived,
-            after: None,
+            deferred_ops: unreceived,
+            deferred_batch: None,
         });
-        self.finish_answers();
+        self.finish_commits();
     }
 
     /// Restores the session of a failed node, which had the epoch `before` there.
@@ -301,11 +301,11 @@ impl Shard {
             return None; // its client has connected meanwhile, and claims it under a higher epoch
         }
         if claimed.record.is_none() {
-            self.note(Op::DropSession { sid: claimed.sid, epoch: epoch.0 }); // it has ended meanwhile
+            self.push_op(Op::DropSession { sid: claimed.sid, epoch: epoch.0 }); // it has ended meanwhile
             return None;
         }
         self.counters.inc(Metric::SessionAdopted);
-        let came = self.take_in(client_id, claimed, epoch, false);
+        let came = self.restore_claimed(client_id, claimed, epoch, false);
         // The will belongs to the previous connection. With the same epoch, a second copy from a returning node is
         // recognized as a duplicate.
         if let Some(entry) = came.and_then(|(session, _)| self.sessions.get_mut(session)) {

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use brokerd_base::metrics::Metric;
 use brokerd_base::retain;
-use brokerd_base::retain::What;
+use brokerd_base::retain::Content;
 use brokerd_base::router::{OnDelivered, Ticket};
 use mqtt::message::SharedMessage;
 use mqtt::session::{Change, Outputs, Session, SessionLimits, Tally};
@@ -33,14 +33,14 @@ impl Shard {
         }
         let (before, published, dropped) = (out.wire.len(), out.tally.all_published(), out.tally.all_dropped());
         let acked = out.tally.acked;
-        let limits = match entry.own_queue() {
+        let limits = match entry.queue_tag() {
             0 => &self.limits,
-            own => self.shared.settings.own_queues.at(own),
+            own => self.shared.settings.custom_queues.limits_at(own),
         };
         step(&mut entry.session, limits, self.turn.now, out);
         entry.history.delivered += out.tally.all_published() - published;
-        entry.history.lost(out.tally.all_dropped() - dropped);
-        self.is_stirred |= !entry.session.is_at_rest();
+        entry.history.add_dropped(out.tally.all_dropped() - dropped);
+        self.needs_sweep |= !entry.session.is_at_rest();
         let promises = std::mem::take(&mut out.promises) && self.shared.store.is_some();
         let (has_changes, whose) = (!out.changes.is_empty(), entry.handle(slot));
         if let Some(conn) = &mut entry.conn {
@@ -48,11 +48,11 @@ impl Shard {
             if out.large.is_some() {
                 conn.large = out.large.take();
             }
-            if promises && conn.promise(before) {
-                self.turn.promised.push(whose);
+            if promises && conn.add_barrier(before) {
+                self.turn.new_barriers.push(whose);
             }
             if conn.is_drained() {
-                self.buffer_pool.keep(std::mem::take(&mut conn.wire));
+                self.buffer_pool.put(std::mem::take(&mut conn.wire));
             } else if !conn.is_blocked && !std::mem::replace(&mut conn.is_dirty, true) {
                 self.turn.dirty.push(whose);
             }
@@ -62,11 +62,11 @@ impl Shard {
         }
         self.flush_soon(); // even without output, because the flush also updates the counters
         if has_changes {
-            self.note_step(slot, self.out.tally.acked != acked);
+            self.record_step(slot, self.out.tally.acked != acked);
         }
         if self.out.fills || !self.backpressure.is_idle() {
             self.out.fills = false;
-            self.follow(slot);
+            self.check_queue(slot);
         }
     }
 
@@ -77,7 +77,7 @@ impl Shard {
             [Metric::PubackMissed, Metric::PubrecMissed, Metric::PubrelMissed, Metric::PubcompMissed];
         const BY_QOS: [Metric; 3] = [Metric::MessagesQos0Sent, Metric::MessagesQos1Sent, Metric::MessagesQos2Sent];
         let tally = std::mem::take(&mut self.out.tally);
-        self.turn.told_full = 0;
+        self.turn.reported_drops = 0;
         if tally == Tally::default() {
             return;
         }
@@ -104,21 +104,21 @@ impl Shard {
             counters.add(Metric::DeliveryDroppedControlCharacter, tally.control_character);
             counters.add(Metric::DeliveryPropertiesOmitted, tally.properties_omitted);
         }
-        if let Some(session) = self.turn.loser.take() {
+        if let Some(session) = self.turn.dropping_client.take() {
             self.log().report_lost_messages(session);
         }
     }
 
     /// Adds the changes of the last step to the journal, if the session is stored.
-    pub(super) fn note_changes(&mut self, slot: u32) {
-        self.note_step(slot, false);
+    pub(super) fn record_changes(&mut self, slot: u32) {
+        self.record_step(slot, false);
     }
 
     /// `is_acknowledgement` means that the client has acknowledged a message. Messages that other steps remove may be on
     /// their way to another session, so their write is never saved.
-    fn note_step(&mut self, slot: u32, is_acknowledgement: bool) {
+    fn record_step(&mut self, slot: u32, is_acknowledgement: bool) {
         let now = self.turn.now;
-        let limit = self.journal.delay.length(now, self.shared.settings.write_delay);
+        let limit = self.journal.delay.current_delay(now, self.shared.settings.write_delay);
         let Some(entry) = self.sessions.at_mut(slot) else {
             return self.out.changes.clear();
         };
@@ -126,20 +126,20 @@ impl Shard {
         let (epoch, Journal { ops, moves, delay, last, .. }) = (entry.epoch.0, &mut self.journal);
         // A bridge also acknowledges the messages that it moves to its dead-letter queue.
         let may_delay = limit > 0 && entry.conn.is_some() && !entry.is_bridge();
-        let mut promptness = may_delay.then_some(&mut entry.history.promptness);
+        let mut promptness = may_delay.then_some(&mut entry.history.ack_latency);
         for change in self.out.changes.drain(..) {
             match change {
                 Change::Queued { seq, delivery, id } => {
                     // A QoS 2 message is stored together with its packet identifier or watermark.
                     if delivery.qos == Qos::AtLeastOnce
                         && delivery.message.qos == Qos::AtLeastOnce
-                        && promptness.as_mut().is_some_and(|promptness| promptness.expects(seq, now, limit))
+                        && promptness.as_mut().is_some_and(|promptness| promptness.record_sent(seq, now, limit))
                     {
-                        delay.expect(sid, seq, *last + 1);
+                        delay.expect_ack(sid, seq, *last + 1);
                     }
-                    let queued = records::entry(delivery, || self.shared.clock());
+                    let queued = records::to_entry(delivery, || self.shared.clock());
                     if moves.is_store_shared {
-                        moves.copy(sid, entry.session.client_id(), &queued);
+                        moves.copy_entry(sid, entry.session.client_id(), &queued);
                     }
                     ops.push(Op::Enqueue { sid, epoch, seq, entry: queued });
                     ops.extend(id.map(|packet_id| Op::Sent { sid, epoch, seq, packet_id }));
@@ -148,7 +148,7 @@ impl Shard {
                 Change::Released { seq, id } => ops.push(Op::Released { sid, epoch, seq, packet_id: id }),
                 Change::Gone { seq } => {
                     if is_acknowledgement {
-                        promptness.iter_mut().for_each(|promptness| promptness.acknowledged(seq, now, limit));
+                        promptness.iter_mut().for_each(|promptness| promptness.record_ack(seq, now, limit));
                         self.counters.add(Metric::StoreSkipped, delay.acknowledge(sid, seq).into());
                     }
                     ops.push(Op::Ack { sid, epoch, seq });
@@ -158,45 +158,45 @@ impl Shard {
             }
         }
         self.flush_soon();
-        self.changes_behind(slot);
+        self.pause_if_store_full(slot);
     }
 
-    pub(super) fn save(&mut self, slot: u32) {
+    pub(super) fn save_session(&mut self, slot: u32) {
         if let Some(entry) = self.sessions.at(slot).filter(|entry| entry.sid().is_some()) {
             self.journal.unsaved.insert(entry.handle(slot));
             self.flush_soon();
-            self.changes_behind(slot);
+            self.pause_if_store_full(slot);
         }
     }
 
-    pub(crate) fn note(&mut self, op: Op) {
+    pub(crate) fn push_op(&mut self, op: Op) {
         self.journal.ops.push(op);
         self.flush_soon();
     }
 
-    pub(super) fn note_retained(&mut self, message: &SharedMessage, stamp: retain::Stamp, what: &What) {
+    pub(super) fn store_retained(&mut self, message: &SharedMessage, stamp: retain::Stamp, what: &Content) {
         let clock = self.shared.clock();
         let (topic, stamp) = (message.topic().into(), Stamp { hlc: stamp.hlc, node: stamp.node });
         let expires_at = records::expiry(message, clock);
-        self.note(match what {
-            What::Message(message) => Op::PutRetained { topic, stamp, message: Some(message.clone()), expires_at },
-            What::Deleted => Op::PutRetained { topic, stamp, message: None, expires_at: None },
-            What::Forgotten => Op::DropRetained { topic, stamp },
+        self.push_op(match what {
+            Content::Message(message) => Op::PutRetained { topic, stamp, message: Some(message.clone()), expires_at },
+            Content::Deleted => Op::PutRetained { topic, stamp, message: None, expires_at: None },
+            Content::Forgotten => Op::DropRetained { topic, stamp },
         });
     }
 
-    pub(super) fn forget(&mut self, slot: u32) {
+    pub(super) fn unstore_session(&mut self, slot: u32) {
         let Some(entry) = self.sessions.at_mut(slot) else { return };
         let Some(sid) = entry.sid() else { return };
         entry.session.keep(false);
         let (epoch, session) = (entry.epoch.0, entry.handle(slot));
         self.sessions.set_sid(slot, None);
         self.journal.unsaved.remove(&session);
-        self.note(Op::DropSession { sid, epoch });
+        self.push_op(Op::DropSession { sid, epoch });
     }
 
     /// Confirms deliveries from other workers or nodes once this turn's batch is committed.
-    pub(crate) fn receipt(&mut self, done: Option<Arc<OnDelivered>>) {
+    pub(crate) fn confirm_after_commit(&mut self, done: Option<Arc<OnDelivered>>) {
         if let Some(done) = done.filter(|_| self.shared.store.is_some()) {
             self.turn.is_urgent |= done.is_urgent();
             self.journal.receipts.push(done);
@@ -211,7 +211,7 @@ impl Shard {
     }
 
     /// Drops the message bodies of an offline session that the store has.
-    pub(crate) fn unload(&mut self, slot: u32) {
+    pub(crate) fn unload_bodies(&mut self, slot: u32) {
         if let Some(entry) = self.sessions.at_mut(slot).filter(|entry| entry.sid().is_some()) {
             entry.session.unload();
         }

@@ -10,27 +10,29 @@ use mqtt::ReasonCode;
 use store::{Batch, Done, Op, Outcome, State, Store, StoreError};
 use tokio::sync::oneshot;
 
-use crate::worker::journal::batches::{Changes, Kept, Ready, UnreplicatedReceipts, are_plain_messages, share_bodies};
+use crate::worker::journal::batches::{
+    Changes, CommitResult, ReadyBatch, UnreplicatedReceipts, are_plain_messages, share_bodies,
+};
 use crate::worker::journal::records;
 use crate::worker::journal::transaction::Transaction;
 use crate::worker::mailbox::Mail;
 use crate::worker::mailbox::command::Command;
-use crate::worker::sessions::entry::{NEVER, Stay};
+use crate::worker::sessions::entry::{MoveState, NEVER};
 use crate::worker::shard::Shard;
 
 /// Batches that may wait before the worker refuses a CONNECT that needs the store. Connected clients are not read
 /// meanwhile, so only work in progress adds more.
-const MAX_BEHIND: usize = 64;
+const MAX_WAITING_BATCHES: usize = 64;
 
 impl Shard {
     /// Turns the changes into a batch, and hands over all batches that may go, without the write delay. The store's answer
     /// arrives as mail.
     pub(crate) fn submit(&mut self) {
         self.end_batch();
-        self.end_delay();
+        self.end_write_delay();
     }
 
-    fn end_delay(&mut self) {
+    fn end_write_delay(&mut self) {
         while let Some(changes) = self.journal.delay.pop(NEVER) {
             self.hand_to_store(changes);
         }
@@ -43,15 +45,16 @@ impl Shard {
         }
         for session in std::mem::take(&mut self.journal.unsaved) {
             let clock = self.shared.clock();
-            let Some(entry) = self.sessions.get(session).filter(|entry| entry.stay != Stay::Incomplete) else {
+            let Some(entry) = self.sessions.get(session).filter(|entry| entry.move_state != MoveState::Incomplete)
+            else {
                 continue;
             };
             let Some(sid) = entry.sid() else { continue };
-            let op = Op::SaveSession { sid, epoch: entry.epoch.0, record: Box::new(records::record(entry, clock)) };
+            let op = Op::SaveSession { sid, epoch: entry.epoch.0, record: Box::new(records::to_record(entry, clock)) };
             self.journal.ops.push(op);
         }
-        if self.proofs.has_unsaved() && !self.journal.ops.is_empty() {
-            self.proofs.save_watermarks(self.receiver(), &mut self.journal.ops);
+        if self.outbox_receipts.has_unsaved() && !self.journal.ops.is_empty() {
+            self.outbox_receipts.save_watermarks(self.receiver_id(), &mut self.journal.ops);
         }
         self.journal.split_transaction((self.shared.origin, self.worker));
         let journal = &mut self.journal;
@@ -65,19 +68,19 @@ impl Shard {
         };
         let is_delayed = journal.delay.delays_turn() || !journal.delay.is_empty();
         if !is_delayed {
-            journal.delay.strike_out(&mut changes.ops);
+            journal.delay.remove_acked_ops(&mut changes.ops);
         }
         if changes.is_empty() {
             // No delivery changed stored data.
             journal.ops = changes.ops;
             if !changes.tickets.is_empty() {
-                drop(self.shared.boxes.receipt(changes.tickets));
+                drop(self.shared.mailboxes.new_receipt(changes.tickets));
             }
             return;
         }
         journal.last = changes.number;
         journal.has_submitted = true;
-        journal.moves.submitted(changes.number);
+        journal.moves.end_batch(changes.number);
         match is_delayed {
             true => journal.delay.push(changes, self.turn.now, self.shared.settings.write_delay),
             false => self.hand_to_store(changes),
@@ -88,37 +91,37 @@ impl Shard {
         let Changes { number, mut ops, tickets, mut receipts, transactions, is_urgent } = changes;
         let may_wait = !is_urgent && transactions.is_empty() && are_plain_messages(&ops);
         if !tickets.is_empty() {
-            receipts.push(self.shared.boxes.receipt(tickets));
+            receipts.push(self.shared.mailboxes.new_receipt(tickets));
         }
         let journal = &mut self.journal;
         journal.delay.write_begins(number, self.turn.now);
         if !receipts.is_empty() {
-            journal.outside.push_back((number, receipts.iter().map(Arc::downgrade).collect()));
+            journal.open_receipts.push_back((number, receipts.iter().map(Arc::downgrade).collect()));
         }
         share_bodies(&mut ops);
-        let received = if journal.moves.is_store_shared { records::received(&ops) } else { Vec::new() };
-        let done = self.answer_to(number, receipts, transactions.clone(), received);
-        self.journal.ready.push_back(Ready { number, batch: Batch { ops, done }, transactions, may_wait });
+        let received = if journal.moves.is_store_shared { records::received_ops(&ops) } else { Vec::new() };
+        let done = self.commit_callback(number, receipts, transactions.clone(), received);
+        self.journal.ready.push_back(ReadyBatch { number, batch: Batch { ops, done }, transactions, may_wait });
         self.submit_ready();
     }
 
-    pub(super) fn receiver(&self) -> store::Receiver {
-        let count = u16::try_from(self.shared.boxes.iter().len()).unwrap_or(u16::MAX);
-        store::Receiver { tenure: self.proofs.tenure(), count, worker: self.worker }
+    pub(super) fn receiver_id(&self) -> store::Receiver {
+        let count = u16::try_from(self.shared.mailboxes.iter().len()).unwrap_or(u16::MAX);
+        store::Receiver { tenure: self.outbox_receipts.tenure(), count, worker: self.worker }
     }
 
-    fn answer_to(
+    fn commit_callback(
         &self,
         number: u64,
         receipts: Vec<Arc<OnDelivered>>,
         mut transactions: Vec<Arc<Transaction>>,
         received: Vec<Op>,
     ) -> Done {
-        let (worker, boxes) = (self.worker, self.shared.boxes.clone());
+        let (worker, boxes) = (self.worker, self.shared.mailboxes.clone());
         Box::new(move |mut result: Result<Outcome, StoreError>| {
             let mut unreceived = Vec::new();
             if let Ok(outcome) = &mut result {
-                outcome.is_full |= !transactions.iter().all(|transaction| transaction.is_kept());
+                outcome.is_full |= !transactions.iter().all(|transaction| transaction.is_committed());
                 outcome.fenced.extend(
                     transactions.iter().filter_map(|transaction| transaction.refused()).flat_map(|one| &one.fenced),
                 );
@@ -135,38 +138,44 @@ impl Shard {
             let has_moved = matches!(&result, Ok(outcome) if !outcome.fenced.is_empty());
             let receipts = if has_moved { receipts } else { Vec::new() };
             if !undecided.is_empty() {
-                boxes.of(worker).send(Command::AwaitReplica(UnreplicatedReceipts(undecided)));
+                boxes.get(worker).send(Command::AwaitReplica(UnreplicatedReceipts(undecided)));
             }
-            boxes.of(worker).post(Mail::Kept(Kept { number, result, receipts, transactions, unreceived }));
+            boxes.get(worker).post(Mail::CommitResult(CommitResult {
+                number,
+                result,
+                receipts,
+                transactions,
+                deferred_ops: unreceived,
+            }));
         })
     }
 
     /// Once the node has a majority again, the next commit confirms the deliveries that the replica has missed.
-    pub(super) fn confirm_undecided(&mut self) {
-        if self.turn.service != Service::Refusing && !self.journal.undecided.is_empty() {
-            let undecided = std::mem::take(&mut self.journal.undecided);
+    pub(super) fn confirm_unreplicated(&mut self) {
+        if self.turn.service != Service::Refusing && !self.journal.unreplicated.is_empty() {
+            let undecided = std::mem::take(&mut self.journal.unreplicated);
             self.journal.receipts.extend(undecided.into_iter().flat_map(UnreplicatedReceipts::into_receipts));
-            self.note_empty_change();
+            self.push_noop();
             self.flush_soon();
         }
     }
 
     /// Forces a batch in this turn, so that its answer follows those of the earlier batches.
-    pub(super) fn note_empty_change(&mut self) {
-        self.note(Op::DropDelayed(mqtt::MessageId::default()));
+    pub(super) fn push_noop(&mut self) {
+        self.push_op(Op::DropDelayed(mqtt::MessageId::default()));
     }
 
     /// Hands over batches in order, each after its transactions.
     pub(super) fn submit_ready(&mut self) {
         let Some(store) = self.shared.store.clone() else { return };
-        let may_go = |ready: &mut Ready| ready.transactions.iter().all(|transaction| transaction.is_submitted());
-        while !self.journal.is_stuck
+        let may_go = |ready: &mut ReadyBatch| ready.transactions.iter().all(|transaction| transaction.is_submitted());
+        while !self.journal.is_refused
             && let Some(ready) = self.journal.ready.pop_front_if(may_go)
         {
             self.submit_one(&store, ready);
         }
-        if self.journal.is_stuck || store.is_full() {
-            self.await_room(&store);
+        if self.journal.is_refused || store.is_full() {
+            self.await_store_capacity(&store);
         }
     }
 
@@ -174,56 +183,56 @@ impl Shard {
     /// acknowledged. Returns false if the store is full, so that the caller must try again.
     pub(crate) fn submit_all(&mut self) -> bool {
         let Some(store) = self.shared.store.clone() else { return true };
-        self.end_delay();
-        self.journal.is_stuck = false;
-        while !self.journal.is_stuck
+        self.end_write_delay();
+        self.journal.is_refused = false;
+        while !self.journal.is_refused
             && let Some(ready) = self.journal.ready.pop_front()
         {
             self.submit_one(&store, ready);
         }
-        !self.journal.is_stuck
+        !self.journal.is_refused
     }
 
     /// A refused batch stays at the front, so that answers keep the order of turns.
-    fn submit_one(&mut self, store: &Store, Ready { number, batch, transactions, may_wait }: Ready) {
+    fn submit_one(&mut self, store: &Store, ReadyBatch { number, batch, transactions, may_wait }: ReadyBatch) {
         let delay = if may_wait { self.shared.settings.commit_delay } else { Duration::ZERO };
         match store.submit_soon(batch, delay) {
-            Ok(()) => self.journal.submitted(number),
+            Ok(()) => self.journal.notify_submitted(number),
             Err(batch) => {
-                self.journal.ready.push_front(Ready { number, batch, transactions, may_wait });
-                self.journal.is_stuck = true;
+                self.journal.ready.push_front(ReadyBatch { number, batch, transactions, may_wait });
+                self.journal.is_refused = true;
             }
         }
     }
 
     /// Pauses publishers until the store has taken enough from its queue.
-    fn await_room(&mut self, store: &Store) {
+    fn await_store_capacity(&mut self, store: &Store) {
         self.journal.is_congested = true;
-        if !std::mem::replace(&mut self.journal.awaits_room, true) {
-            let (worker, boxes) = (self.worker, self.shared.boxes.clone());
-            store.when_taken(move || boxes.of(worker).post(Mail::Room));
+        if !std::mem::replace(&mut self.journal.awaits_capacity, true) {
+            let (worker, boxes) = (self.worker, self.shared.mailboxes.clone());
+            store.when_taken(move || boxes.get(worker).post(Mail::StoreCapacity));
         }
     }
 
-    pub(super) fn room(&mut self) {
-        (self.journal.awaits_room, self.journal.is_stuck) = (false, false);
+    pub(super) fn handle_store_capacity(&mut self) {
+        (self.journal.awaits_capacity, self.journal.is_refused) = (false, false);
         self.submit_ready();
-        if self.journal.is_congested && !self.journal.awaits_room {
+        if self.journal.is_congested && !self.journal.awaits_capacity {
             self.journal.is_congested = false;
             self.resume_paused();
         }
     }
 
     /// Pauses the client of a changed session while earlier changes wait for the store.
-    pub(super) const fn changes_behind(&mut self, slot: u32) {
-        if self.journal.is_stuck {
+    pub(super) const fn pause_if_store_full(&mut self, slot: u32) {
+        if self.journal.is_refused {
             self.backpressure.set_to_pause(Some(slot));
         }
     }
 
     /// Whether so many batches wait that clients needing the store are refused.
     pub(crate) fn is_far_behind(&self) -> bool {
-        self.journal.is_stuck && self.journal.ready.len() >= MAX_BEHIND
+        self.journal.is_refused && self.journal.ready.len() >= MAX_WAITING_BATCHES
     }
 
     /// Whether publishers must pause because the store is behind. Also checks the store itself, because other workers
@@ -232,13 +241,13 @@ impl Shard {
         if !self.journal.is_congested
             && let Some(store) = self.shared.store.as_ref().filter(|store| store.is_full()).cloned()
         {
-            self.await_room(&store);
+            self.await_store_capacity(&store);
         }
         self.journal.is_congested
     }
 
     /// The reason why the store cannot take publications now, if any.
-    pub(crate) fn store_trouble(&mut self) -> Option<ReasonCode> {
+    pub(crate) fn store_refusal(&mut self) -> Option<ReasonCode> {
         let store = self.shared.store.as_ref()?;
         if store.is_out_of_room() {
             return Some(ReasonCode::QuotaExceeded); // refuse publications early, before the store refuses a whole batch

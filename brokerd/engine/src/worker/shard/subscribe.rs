@@ -7,24 +7,24 @@ use brokerd_access::auth::{Action, Verdict};
 use brokerd_base::metrics::Metric;
 use brokerd_base::overload::Step;
 use brokerd_base::registry::Epoch;
-use brokerd_base::router::{Subscriber, is_of_full_queues};
+use brokerd_base::router::{Subscriber, is_full_queue_filter};
 use mqtt::packet::{Subscription, SubscriptionOptions};
-use mqtt::session::{Ended, Granted, Long, Requested};
+use mqtt::session::{Ended, FilterBatch, Granted, Requested};
 use mqtt::topic::{abbreviate_queue, is_shared, parse_exclusive};
 use mqtt::{PacketId, ReasonCode, RetainHandling, topic};
 use platform::hash::HashSet;
 
-use crate::worker::mailbox::command::Resume;
-use crate::worker::parts::authorizer::review::Wanted;
+use crate::worker::mailbox::command::AfterAuthz;
+use crate::worker::parts::authorizer::review::AutoFilter;
 use crate::worker::parts::authorizer::without_exclusive;
 use crate::worker::parts::indexing::{
-    Ending, Late, MAX_CHANGES_PER_CLIENT, MAX_CHANGES_PER_TURN, Making, PendingSuback,
+    MAX_CHANGES_PER_CLIENT, MAX_CHANGES_PER_TURN, PendingSuback, PostponedWork, SubscribeProgress, UnsubscribeProgress,
 };
 use crate::worker::sessions::entry::Entry;
 use crate::worker::sessions::replays::Replay;
 use crate::worker::sessions::table::SessionHandle;
-use crate::worker::settings::own_queues::{BRIDGE_NOTES, NEEDS_RECEIPT};
-use crate::worker::settings::rewrite::{Who, fill};
+use crate::worker::settings::custom_queues::{BRIDGE_NOTES, NEEDS_RECEIPT};
+use crate::worker::settings::rewrite::{ClientNames, fill_placeholders};
 use crate::worker::shard::Shard;
 use crate::worker::shard::deliver::REPLAY_PAGE_SIZE;
 use crate::worker::turn::Waiting;
@@ -33,7 +33,7 @@ impl Shard {
     /// Activates the subscriptions of a SUBSCRIBE. `epoch` identifies the requesting connection. The SUBACK waits until
     /// every peer knows the routes or sends this node everything. This applies even if no route changed: another
     /// client's change of the same route may still be on its way (cluster-traps 2).
-    pub(super) fn make_live(
+    pub(super) fn activate_subscriptions(
         &mut self,
         slot: u32,
         epoch: Epoch,
@@ -51,14 +51,20 @@ impl Shard {
             revoked: Vec::new(),
             allowed,
         };
-        let most = self.indexing.begin(requested.len());
+        let most = self.indexing.reserve(requested.len());
         let session = entry.handle(slot);
-        let making = Making { session, requested: requested.into_iter(), long: None, answer, version: 0 };
-        self.make_some_live(making, most);
+        let making = SubscribeProgress {
+            session,
+            requested: requested.into_iter(),
+            remainder: None,
+            suback: answer,
+            version: 0,
+        };
+        self.activate_some(making, most);
     }
 
     /// Handles a SUBSCRIBE that is too large for one step.
-    pub(super) fn subscribe_long(&mut self, slot: u32, long: Box<Long>) {
+    pub(super) fn subscribe_long(&mut self, slot: u32, long: Box<FilterBatch>) {
         self.counters.inc(Metric::SubscribeReceived);
         let Some(entry) = self.sessions.at(slot) else { return };
         let packet_id = Some(long.packet_id);
@@ -72,14 +78,17 @@ impl Shard {
             allowed: HashSet::default(),
         };
         let (session, requested) = (entry.handle(slot), Vec::new().into_iter());
-        let most = self.indexing.begin(MAX_CHANGES_PER_TURN);
-        self.make_some_live(Making { session, requested, long: Some(long), answer, version: 0 }, most);
+        let most = self.indexing.reserve(MAX_CHANGES_PER_TURN);
+        self.activate_some(
+            SubscribeProgress { session, requested, remainder: Some(long), suback: answer, version: 0 },
+            most,
+        );
     }
 
     /// Activates up to `most` subscriptions, and postpones the rest. Returns how many were processed.
-    pub(super) fn make_some_live(&mut self, mut making: Making, most: usize) -> usize {
+    pub(super) fn activate_some(&mut self, mut making: SubscribeProgress, most: usize) -> usize {
         let (session, slot) = (making.session, making.session.slot);
-        self.accept_again(slot);
+        self.end_refusing(slot);
         let mut count = 0;
         while count < most {
             let Some(entry) = self.sessions.get_mut(session) else {
@@ -87,35 +96,35 @@ impl Shard {
             };
             if let Some(one) = making.requested.next() {
                 count += 1;
-                match self.subscribe_one(slot, one, &mut making.answer) {
+                match self.subscribe_one(slot, one, &mut making.suback) {
                     Ok(row) => making.version = making.version.max(row),
-                    Err(reason) => making.answer.codes.push(reason),
+                    Err(reason) => making.suback.codes.push(reason),
                 }
                 continue;
             }
-            let is_waiting = entry.conn.is_some() && entry.epoch == making.answer.epoch;
-            let Some(long) = making.long.as_mut().filter(|long| is_waiting && !long.is_over()) else { break };
+            let is_waiting = entry.conn.is_some() && entry.epoch == making.suback.epoch;
+            let Some(long) = making.remainder.as_mut().filter(|long| is_waiting && !long.is_over()) else { break };
             let limits = &self.shared.clone().settings.session;
             let Some(entry) = self.sessions.get_mut(session) else { break };
             making.requested =
                 entry.session.request_some(long, MAX_CHANGES_PER_CLIENT.min(most - count), limits).into_iter();
         }
-        if making.requested.len() > 0 || making.long.as_ref().is_some_and(|long| !long.is_over()) {
-            self.indexing.go_on_later(making);
+        if making.requested.len() > 0 || making.remainder.as_ref().is_some_and(|long| !long.is_over()) {
+            self.indexing.postpone_subscribe(making);
             self.flush_soon();
             return count;
         }
-        if !making.answer.revoked.is_empty() {
-            self.clean_up_revoked(slot, &making.answer.revoked);
+        if !making.suback.revoked.is_empty() {
+            self.clean_up_revoked(slot, &making.suback.revoked);
         }
-        self.save(slot);
-        let Making { answer, version, .. } = making;
-        let waiting = Waiting::Live { session, answer: Box::new(answer) };
-        let ticket = self.turn.wait(self.worker, waiting);
+        self.save_session(slot);
+        let SubscribeProgress { suback: answer, version, .. } = making;
+        let waiting = Waiting::Suback { session, suback: Box::new(answer) };
+        let ticket = self.turn.add_waiter(self.worker, waiting);
         if self.shared.forward.when_live(version, ticket)
-            && let Some(Waiting::Live { answer, .. }) = self.turn.give_up(ticket)
+            && let Some(Waiting::Suback { suback: answer, .. }) = self.turn.cancel_wait(ticket)
         {
-            self.answer_subscribe(session, *answer);
+            self.send_suback(session, *answer);
         }
         count
     }
@@ -129,7 +138,7 @@ impl Shard {
             {
                 self.log().limit_exceeded(slot, "refused a subscription", &limit);
                 if let Some(entry) = self.sessions.at_mut(slot) {
-                    entry.history.refused("subscribe", "", "limit", &limit);
+                    entry.history.record_refusal("subscribe", "", "limit", &limit);
                 }
             }
         })?;
@@ -159,7 +168,10 @@ impl Shard {
                 let action = Action::Subscribe(abbreviate_queue(&granted.filter));
                 self.record_denial(slot, action, (granted.options.qos, false), verdict);
                 if !one.is_new
-                    && self.sessions.at_mut(slot).is_some_and(|entry| self.authorizer.outlasts_refusal(entry, &granted))
+                    && self
+                        .sessions
+                        .at_mut(slot)
+                        .is_some_and(|entry| self.authorizer.keeps_subscription(entry, &granted))
                 {
                     return Err(reason);
                 }
@@ -171,7 +183,7 @@ impl Shard {
             self.unindex(slot, &granted.filter);
             return Err(reason);
         }
-        let version = self.index(slot, &granted);
+        let version = self.add_to_index(slot, &granted);
         answer.codes.push(match asked.options.qos {
             mqtt::Qos::AtMostOnce => ReasonCode::Success,
             mqtt::Qos::AtLeastOnce => ReasonCode::GrantedQos1,
@@ -193,8 +205,8 @@ impl Shard {
     }
 
     /// Adds a subscription to the index. Returns the version of its route.
-    pub(super) fn index(&self, slot: u32, granted: &Granted) -> u64 {
-        if is_of_full_queues(&granted.filter) {
+    pub(super) fn add_to_index(&self, slot: u32, granted: &Granted) -> u64 {
+        if is_full_queue_filter(&granted.filter) {
             return 0; // these filters are reserved for the broker's full queues
         }
         let (shared, mut subscriber) = (&self.shared, subscriber(self.worker, slot, granted));
@@ -213,21 +225,21 @@ impl Shard {
         shared.index.subscribe(&filter, subscriber, first)
     }
 
-    pub(super) fn answer_subscribe(&mut self, session: SessionHandle, answer: PendingSuback) {
+    pub(super) fn send_suback(&mut self, session: SessionHandle, answer: PendingSuback) {
         let Some(entry) = self.sessions.get_mut(session) else {
             return;
         };
         let is_waiting = entry.conn.is_some() && entry.epoch == answer.epoch;
         for granted in answer.replays {
-            let replay = Replay { after: None, page: REPLAY_PAGE_SIZE };
+            let replay = Replay { after: None, page_size: REPLAY_PAGE_SIZE };
             if !entry.session.is_subscribed(granted.serial) {
                 continue;
             }
             if is_waiting {
-                entry.replays.made().insert(granted.serial, replay);
+                entry.replays.get_or_init().insert(granted.serial, replay);
             } else {
                 // The client may have subscribed again meanwhile.
-                entry.replays.made().entry(granted.serial).or_insert(replay);
+                entry.replays.get_or_init().entry(granted.serial).or_insert(replay);
             }
         }
         if !is_waiting {
@@ -235,7 +247,11 @@ impl Shard {
             // The requesting connection has ended, but the session keeps the subscription.
             return self.refill(session.slot);
         }
-        self.tell_subscriptions(session.slot, "subscribed", answer.filters.iter().map(|(filter, qos)| (filter, *qos)));
+        self.publish_subscriptions(
+            session.slot,
+            "subscribed",
+            answer.filters.iter().map(|(filter, qos)| (filter, *qos)),
+        );
         if let Some(packet_id) = answer.packet_id {
             self.counters.inc(Metric::SubackSent);
             self.counters.inc(Metric::PacketsSent);
@@ -253,36 +269,36 @@ impl Shard {
                 entry.replays.remove(granted.serial);
             }
         }
-        self.save(slot);
-        self.tell_subscriptions(
+        self.save_session(slot);
+        self.publish_subscriptions(
             slot,
             "unsubscribed",
             gone.iter().map(|granted| (&granted.filter, granted.options.qos)),
         );
         // Messages in flight stay, because the client already has them.
-        let left = self.reclaim(slot, gone.iter().cloned(), false);
-        self.pass_on(slot, left);
+        let left = self.take_undelivered(slot, gone.iter().cloned(), false);
+        self.reassign(slot, left);
     }
 
     /// Handles an UNSUBSCRIBE that is too large for one step.
-    pub(super) fn unsubscribe_long(&mut self, slot: u32, long: Box<Long>) {
+    pub(super) fn unsubscribe_long(&mut self, slot: u32, long: Box<FilterBatch>) {
         let Some(entry) = self.sessions.at(slot) else { return };
         let (session, epoch) = (entry.handle(slot), entry.epoch);
-        self.unsubscribe_some(Ending { session, epoch, long }, MAX_CHANGES_PER_CLIENT);
+        self.unsubscribe_some(UnsubscribeProgress { session, epoch, remainder: long }, MAX_CHANGES_PER_CLIENT);
     }
 
     /// Ends up to `most` subscriptions, and postpones the rest. Returns how many were processed.
-    pub(super) fn unsubscribe_some(&mut self, mut ending: Ending, most: usize) -> usize {
-        let Ending { session, epoch, .. } = ending;
+    pub(super) fn unsubscribe_some(&mut self, mut ending: UnsubscribeProgress, most: usize) -> usize {
+        let UnsubscribeProgress { session, epoch, .. } = ending;
         // The requesting connection has ended. The client got no UNSUBACK, so it will repeat the request.
         if !self.sessions.get(session).is_some_and(|entry| entry.conn.is_some() && entry.epoch == epoch) {
             return 1;
         }
         let mut gone = Vec::new();
-        self.step(session.slot, |session, _, _, out| gone = session.unsubscribe_some(&mut ending.long, most, out));
+        self.step(session.slot, |session, _, _, out| gone = session.unsubscribe_some(&mut ending.remainder, most, out));
         self.unsubscribe(session.slot, &gone);
-        if !ending.long.is_over() {
-            self.indexing.end_later(ending);
+        if !ending.remainder.is_over() {
+            self.indexing.postpone_unsubscribe(ending);
             self.flush_soon();
         }
         most
@@ -301,26 +317,26 @@ impl Shard {
         };
         self.shared.index.unsubscribe(plain, self.worker, slot, last);
         if let Some(filter) = &exclusive {
-            self.let_go(slot, filter);
+            self.release_exclusive(slot, filter);
         }
     }
 
     /// Removes ended subscriptions from the index. Those that affect other clients are removed at once.
     pub(super) fn unindex_all(&mut self, slot: u32, of_others: &[Granted], gone: Ended) {
-        self.accept_again(slot);
+        self.end_refusing(slot);
         for granted in of_others {
             self.unindex(slot, &granted.filter);
         }
-        let room = self.indexing.begin(MAX_CHANGES_PER_TURN);
-        let taken = self.take_out(slot, gone, room);
-        self.indexing.made -= room - taken;
+        let room = self.indexing.reserve(MAX_CHANGES_PER_TURN);
+        let taken = self.unindex_some(slot, gone, room);
+        self.indexing.changes -= room - taken;
         if self.indexing.is_behind() {
             self.flush_soon();
         }
     }
 
     /// Removes up to `most` subscriptions, and postpones the rest. Returns how many it has visited.
-    pub(super) fn take_out(&mut self, slot: u32, mut gone: Ended, most: usize) -> usize {
+    pub(super) fn unindex_some(&mut self, slot: u32, mut gone: Ended, most: usize) -> usize {
         for count in 0..most {
             let Some(granted) = gone.next() else { return count.max(1) };
             if !granted.concerns_others() {
@@ -330,7 +346,7 @@ impl Shard {
                 self.shared.index.end(&granted.filter, (self.worker, slot), granted.serial, last);
             }
         }
-        self.indexing.waiting.push_back(Late::Gone(slot, gone));
+        self.indexing.postponed.push_back(PostponedWork::Unindex(slot, gone));
         most
     }
 
@@ -338,15 +354,17 @@ impl Shard {
     /// makes none, and is called again later.
     pub(super) fn auto_subscribe(&mut self, slot: u32) {
         let shared = self.shared.clone();
-        let wants = |entry: &&mut Entry| !shared.automatic.is_empty() && !entry.is_bridge();
+        let wants = |entry: &&mut Entry| !shared.auto_subscribe.is_empty() && !entry.is_bridge();
         let Some(entry) = self.sessions.at_mut(slot).filter(wants) else {
             return;
         };
         let client_id = entry.session.client_id().clone();
         let username = entry.username().map(str::to_owned);
-        let who = Who { client_id: &client_id, username: username.as_deref() };
-        let filled =
-            shared.automatic.iter().filter_map(|one| Some((fill(&one.filter, who)?.into_owned(), one.options)));
+        let who = ClientNames { client_id: &client_id, username: username.as_deref() };
+        let filled = shared
+            .auto_subscribe
+            .iter()
+            .filter_map(|one| Some((fill_placeholders(&one.filter, who)?.into_owned(), one.options)));
         // Skip invalid filters, and No Local on shared subscriptions, which is a protocol error.
         let filters: Vec<_> = filled
             .filter(|(filter, options)| {
@@ -354,7 +372,9 @@ impl Shard {
             })
             .collect();
         let mut wanted = filters.iter().map(|(filter, options)| (filter.to_string(), options.qos));
-        if self.authorizer.policy().has_authorizers() && !self.know_filters(slot, &mut wanted, Resume::AutoSubscribe) {
+        if self.authorizer.policy().has_authorizers()
+            && !self.preauthorize_filters(slot, &mut wanted, AfterAuthz::AutoSubscribe)
+        {
             return;
         }
         // The client gets no SUBACK, so it cannot repeat what an outage has prevented.
@@ -365,13 +385,13 @@ impl Shard {
                     == Verdict::Failed
         });
         let needs_review = !postponed.is_empty();
-        self.subscribe_automatically(slot, &decided, postponed);
+        self.add_auto_subscriptions(slot, &decided, postponed);
         if needs_review {
             self.schedule_review(slot);
         }
     }
 
-    pub(super) fn subscribe_automatically(&mut self, slot: u32, decided: &[Wanted], postponed: Vec<Wanted>) {
+    pub(super) fn add_auto_subscriptions(&mut self, slot: u32, decided: &[AutoFilter], postponed: Vec<AutoFilter>) {
         let Some(entry) = self.sessions.at_mut(slot) else { return };
         if let Some(access) = entry.access_mut() {
             access.postponed = postponed.into();
@@ -381,7 +401,7 @@ impl Shard {
         self.subscribe(slot, None, requested);
     }
 
-    pub(super) fn subscribed(&self, slot: u32, filter: &str) -> Option<Granted> {
+    pub(super) fn find_subscription(&self, slot: u32, filter: &str) -> Option<Granted> {
         self.sessions.at(slot)?.session.subscription_to(filter).cloned()
     }
 }

@@ -7,7 +7,7 @@ use std::time::Duration;
 use brokerd_access::auth::{Identity, Principal};
 use brokerd_base::metrics::Metric;
 use brokerd_base::registry::{
-    ClientEvent, Epoch, LastWill, Service, delayed_id, held_event, is_will, kept_will_id, will_id,
+    ClientEvent, Epoch, LastWill, Service, delayed_id, is_will, last_event_key, stored_will_id, will_id,
 };
 use brokerd_base::router::OnDelivered;
 use brokerd_base::time::wall_millis;
@@ -18,11 +18,11 @@ use store::{Op, State, Store};
 use tokio::sync::oneshot;
 
 use crate::worker::journal::records;
-use crate::worker::mailbox::Boxes;
+use crate::worker::mailbox::WorkerMailboxes;
 use crate::worker::mailbox::command::Command;
-use crate::worker::parts::authorizer::pending::{Kind, Publication};
+use crate::worker::parts::authorizer::pending::{PendingKind, PendingPublish};
 use crate::worker::parts::presence;
-use crate::worker::parts::presence::{Former, RETURN};
+use crate::worker::parts::presence::{InterruptedClients, RECONNECT_GRACE_SECS};
 use crate::worker::parts::rule_runner::Sender;
 use crate::worker::sessions::entry::Entry;
 use crate::worker::shard::Shard;
@@ -34,7 +34,12 @@ const MAX_EVENTS_PER_TURN: usize = 500;
 impl Shard {
     /// The will that another node should hold for this CONNECT. A session in a shared or replicated store needs none,
     /// because the node that adopts the session also publishes its will.
-    pub(crate) fn to_entrust(&self, negotiated: &Negotiated, identity: &Identity, epoch: Epoch) -> Option<LastWill> {
+    pub(crate) fn will_to_replicate(
+        &self,
+        negotiated: &Negotiated,
+        identity: &Identity,
+        epoch: Epoch,
+    ) -> Option<LastWill> {
         let will = negotiated.will.as_ref()?;
         let is_adopted = self.wills_move_with_sessions() && negotiated.session_expiry > 0;
         (!is_adopted).then(|| last_will(&negotiated.client_id, identity, epoch, will, negotiated.session_expiry))
@@ -42,17 +47,17 @@ impl Shard {
 
     /// Stores the will of a session that ends with its connection, if no other node could publish it. It is stored as a
     /// delayed message, due when the next process starts. The client may connect even if the store has failed.
-    pub(super) fn keep_will(&mut self, slot: u32) {
+    pub(super) fn store_will(&mut self, slot: u32) {
         let is_up = |store: &Arc<Store>| !matches!(store.state(), State::Down(_));
-        let has_store = self.shared.store.as_ref().is_some_and(is_up) && self.store_trouble().is_none();
-        if !has_store || !self.turn.service.is_serving() || !self.shared.elsewhere.is_alone() {
+        let has_store = self.shared.store.as_ref().is_some_and(is_up) && self.store_refusal().is_none();
+        if !has_store || !self.turn.service.is_serving() || !self.shared.cluster.is_alone() {
             return;
         }
         let Some(entry) = self.sessions.at(slot).filter(|entry| entry.sid().is_none()) else { return };
         let Some(will) = entry.session.will() else { return };
         let now = self.shared.clock().wall;
         let kept = store::Delayed {
-            id: kept_will_id(&self.shared.node, entry.will_epoch),
+            id: stored_will_id(&self.shared.node, entry.will_epoch),
             due: now,
             message: Arc::new(will.message.clone()),
             expires_at: will.expiry.map(|seconds| now.saturating_add(u64::from(seconds) * 1000)),
@@ -60,14 +65,14 @@ impl Shard {
             principal: records::principal(&entry.identity),
             ip: records::ip(&entry.identity),
         };
-        self.note(Op::PutDelayed(Box::new(kept)));
+        self.push_op(Op::PutDelayed(Box::new(kept)));
     }
 
     pub(super) const fn wills_move_with_sessions(&self) -> bool {
         self.journal.moves.is_store_shared || self.turn.service.is_replicated()
     }
 
-    fn entrusted(&self, entry: &Entry) -> Option<LastWill> {
+    fn replicated_will(&self, entry: &Entry) -> Option<LastWill> {
         let session = &entry.session;
         let is_adopted = self.wills_move_with_sessions() && entry.sid().is_some();
         let will = session.will().filter(|_| !is_adopted && !entry.is_departing)?;
@@ -79,9 +84,9 @@ impl Shard {
         Some(last)
     }
 
-    pub(crate) fn will_waits(&self, slot: u32) {
-        if let Some(last) = self.sessions.at(slot).and_then(|entry| self.entrusted(entry)) {
-            self.shared.elsewhere.will_waits(last);
+    pub(crate) fn replicate_will(&self, slot: u32) {
+        if let Some(last) = self.sessions.at(slot).and_then(|entry| self.replicated_will(entry)) {
+            self.shared.cluster.will_waits(last);
         }
     }
 
@@ -96,14 +101,14 @@ impl Shard {
     }
 
     pub(super) fn withdraw_will(&mut self, client_id: &Arc<str>, epoch: Epoch) {
-        self.shared.elsewhere.withdraw(client_id, epoch);
-        self.forget_delayed(kept_will_id(&self.shared.node, epoch));
+        self.shared.cluster.withdraw(client_id, epoch);
+        self.forget_delayed(stored_will_id(&self.shared.node, epoch));
     }
 
     /// Forgets stored wills whose delivery is in progress. The node stops, and receivers get them before it ends.
-    pub(super) fn forget_wills_under_way(&mut self) {
+    pub(super) fn forget_wills_in_flight(&mut self) {
         let under_way = self.turn.waiting.values().filter_map(|one| match one {
-            Waiting::Released { id, .. } if is_will(*id) => Some(*id),
+            Waiting::Detached { id, .. } if is_will(*id) => Some(*id),
             _ => None,
         });
         let wills: Vec<MessageId> = under_way.collect();
@@ -125,10 +130,10 @@ impl Shard {
             return self.send_will(client_id, identity, epoch, will, is_stored);
         }
         self.decide_will(client_id, false); // the will of an earlier connection is void by now
-        let id = kept_will_id(&self.shared.node, epoch);
-        self.wills.sent(id, client_id);
-        self.wills.doubt(client_id.clone(), (identity.clone(), epoch, will));
-        let (elsewhere, client_id) = (self.shared.elsewhere.clone(), client_id.clone());
+        let id = stored_will_id(&self.shared.node, epoch);
+        self.wills.record_sent(id, client_id);
+        self.wills.add_undecided(client_id.clone(), (identity.clone(), epoch, will));
+        let (elsewhere, client_id) = (self.shared.cluster.clone(), client_id.clone());
         self.spawn(
             async move { Command::DecideWill { is_due: !elsewhere.is_back(&client_id, epoch).await, client_id } },
         );
@@ -136,7 +141,7 @@ impl Shard {
 
     /// Publishes or withdraws a will after other nodes were asked about its client.
     pub(super) fn decide_will(&mut self, client_id: &str, is_due: bool) {
-        let Some((client_id, (identity, epoch, will))) = self.wills.take_doubted(client_id) else {
+        let Some((client_id, (identity, epoch, will))) = self.wills.take_undecided(client_id) else {
             return;
         };
         if is_due {
@@ -159,8 +164,8 @@ impl Shard {
         if !self.authorizer.must_await_permission(client_id, &identity, &will, false) {
             return self.publish_will(client_id, &identity, epoch, will, is_stored);
         }
-        let kind = Kind::Will { epoch, is_stored, is_outdated: false };
-        self.await_permission(client_id, Publication { kind, message: will, identity, since: self.turn.now });
+        let kind = PendingKind::Will { epoch, is_stored, is_outdated: false };
+        self.await_permission(client_id, PendingPublish { kind, message: will, identity, since: self.turn.now });
     }
 
     pub(super) fn publish_will(
@@ -171,7 +176,7 @@ impl Shard {
         mut will: Message,
         is_stored: bool,
     ) {
-        let (is_replicated, id) = (self.turn.service.is_replicated(), kept_will_id(&self.shared.node, epoch));
+        let (is_replicated, id) = (self.turn.service.is_replicated(), stored_will_id(&self.shared.node, epoch));
         // No other node sends the will of a replicated session. So it is a delayed message that is due now.
         will.id =
             if is_stored && is_replicated { delayed_id(&self.shared.node, epoch.0) } else { will_id(client_id, epoch) };
@@ -179,31 +184,33 @@ impl Shard {
         // With replicas, the other node keeps a will until all receivers have it.
         let is_under_way = self.wills.client_of(id).is_some() || !self.turn.may_route;
         if !(is_replicated && (is_stored || is_under_way)) {
-            self.shared.elsewhere.withdraw(client_id, epoch);
+            self.shared.cluster.withdraw(client_id, epoch);
         }
     }
 
-    pub(super) fn tell_connected(&mut self, slot: u32) {
+    pub(super) fn publish_connected(&mut self, slot: u32) {
         let Some(event) = self.sessions.at(slot).and_then(|entry| self.presence.connected(entry)) else { return };
-        self.tell_event(slot, event);
+        self.publish_client_event(slot, event);
         if let Some(last) = self.sessions.at(slot).and_then(|entry| self.presence.last_will(entry)) {
-            self.shared.elsewhere.will_waits(last);
+            self.shared.cluster.will_waits(last);
         }
     }
 
     /// Publishes which subscriptions a client has made or ended.
-    pub(super) fn tell_subscriptions<'f>(
+    pub(super) fn publish_subscriptions<'f>(
         &mut self,
         slot: u32,
         event: &str,
         filters: impl Iterator<Item = (&'f Arc<str>, Qos)>,
     ) {
         if let Some(event) = self.sessions.at(slot).and_then(|entry| self.presence.event(entry, event)) {
-            presence::with_filters(&event, filters).into_iter().for_each(|event| self.tell_event(slot, event));
+            presence::with_filters(&event, filters)
+                .into_iter()
+                .for_each(|event| self.publish_client_event(slot, event));
         }
     }
 
-    fn tell_event(&mut self, slot: u32, event: ClientEvent) {
+    fn publish_client_event(&mut self, slot: u32, event: ClientEvent) {
         if let Some(epoch) = self.sessions.at(slot).map(|entry| entry.will_epoch) {
             let number = self.presence.next_number();
             self.publish_event(event, epoch, Some(number), None);
@@ -211,12 +218,12 @@ impl Shard {
     }
 
     /// Publishes that a connection has ended. `event` was made before that.
-    pub(super) fn tell_disconnected(&mut self, slot: u32, event: Option<ClientEvent>, closing: Closing) {
+    pub(super) fn publish_disconnected(&mut self, slot: u32, event: Option<ClientEvent>, closing: Closing) {
         let Some((event, entry)) = event.zip(self.sessions.at(slot)) else { return };
         let epoch = entry.will_epoch;
         let event = self.presence.disconnected(event, closing);
-        let held = held_event(&event.client);
-        let (elsewhere, forward) = (self.shared.elsewhere.clone(), self.shared.forward.clone());
+        let held = last_event_key(&event.client);
+        let (elsewhere, forward) = (self.shared.cluster.clone(), self.shared.forward.clone());
         let withdraw = OnDelivered::patient(move |outcome| {
             if !(outcome.is_refusal() && forward.service() == Service::Refusing) {
                 elsewhere.withdraw(&held, epoch);
@@ -234,12 +241,13 @@ impl Shard {
     /// The last event of a connection has no number.
     fn publish_event(&mut self, event: ClientEvent, epoch: Epoch, number: Option<u64>, done: Option<Arc<OnDelivered>>) {
         let message = presence::to_message(event, epoch, number, self.shared.settings.presence);
-        if !mqtt::topic::valid_name(message.topic()) || !self.shared.elsewhere.is_first_copy(message.id) {
+        if !mqtt::topic::valid_name(message.topic()) || !self.shared.cluster.is_first_copy(message.id) {
             return; // the client id is too long for a topic, or the client has connected to another node
         }
         self.counters.inc(Metric::PresenceEvents);
         // No publisher waits for an event, but peers must confirm it, so that it survives a broken link.
-        let ticket = |shard: &mut Self, count| Some(shard.turn.wait(shard.worker, Waiting::redispatched(done, count)));
+        let ticket =
+            |shard: &mut Self, count| Some(shard.turn.add_waiter(shard.worker, Waiting::redispatched(done, count)));
         let to_pause = self.backpressure.to_pause();
         let message = Arc::new(message);
         self.route(&message, message.topic(), 0, None, None, ticket);
@@ -247,36 +255,36 @@ impl Shard {
     }
 
     /// Delays the events, so that clients that reconnect soon get no `disconnected` event, as in a cluster.
-    pub(super) fn tell_failure_soon(&self, former: Former) {
+    pub(super) fn schedule_failure_events(&self, former: InterruptedClients) {
         if !former.is_empty() {
-            self.later(Duration::from_secs(RETURN.into()), Command::PublishInterrupted(former));
+            self.schedule(Duration::from_secs(RECONNECT_GRACE_SECS.into()), Command::PublishInterrupted(former));
         }
     }
 
-    pub(super) fn tell_failure(&mut self, mut former: Former) {
+    pub(super) fn publish_failure_events(&mut self, mut former: InterruptedClients) {
         self.begin_turn();
-        if self.is_stopping || !(self.turn.service.is_replicated() || self.shared.elsewhere.others().is_empty()) {
+        if self.is_stopping || !(self.turn.service.is_replicated() || self.shared.cluster.others().is_empty()) {
             return;
         }
         for (client_id, epoch) in former.split_off(former.len().saturating_sub(MAX_EVENTS_PER_TURN)) {
-            self.tell_failure_of(&client_id, epoch);
+            self.publish_failure_event(&client_id, epoch);
         }
         if !former.is_empty() {
-            self.later(Duration::ZERO, Command::PublishInterrupted(former));
+            self.schedule(Duration::ZERO, Command::PublishInterrupted(former));
         }
     }
 
-    fn tell_failure_of(&mut self, client_id: &Arc<str>, epoch: Epoch) {
+    fn publish_failure_event(&mut self, client_id: &Arc<str>, epoch: Epoch) {
         if let Some(event) = self.sessions.by_id(client_id).and_then(|entry| self.presence.interrupted(entry, epoch)) {
             self.publish_event(event, epoch, None, None);
         }
     }
 
-    pub(super) fn repeat_will(&mut self, will: &SharedMessage) {
+    pub(super) fn redeliver_will(&mut self, will: &SharedMessage) {
         self.begin_turn();
-        let mut subscribers = self.own_subscribers(will.topic());
+        let mut subscribers = self.local_subscribers(will.topic());
         subscribers.retain(|one| self.sessions.handle(one.session).is_some_and(|it| self.recovered.is_recent(it)));
-        self.deliver_here(will, &subscribers, None, true);
+        self.deliver_local(will, &subscribers, None, true);
     }
 
     /// Publishes the will or the last event of a failed node's client.
@@ -301,18 +309,18 @@ impl Shard {
         let identity = self.authorizer.policy().detach_login(&Identity::new(principal, last.ip), &mut message);
         if !self.complete_broadcast(&message) {
             self.send_will(&client_id, &identity, last.epoch, message, false);
-        } else if let Some(ruled) = self.run_rules(&message, message.topic(), Sender::Absent(&client_id, &identity)) {
+        } else if let Some(ruled) = self.run_rules(&message, message.topic(), Sender::Offline(&client_id, &identity)) {
             // The will has arrived here, but its outputs may not have left its node.
             self.route_outputs_alone(*ruled, None);
         }
-        self.wills.hold(&client_id, &Arc::new(done));
+        self.wills.add_waiter(&client_id, &Arc::new(done));
     }
 
     /// The wills and last events of up to `limit` sessions, and the slot to continue from.
-    pub(crate) fn wills_to_entrust(&self, from: u32, limit: usize) -> (Vec<LastWill>, Option<u32>) {
+    pub(crate) fn wills_to_replicate(&self, from: u32, limit: usize) -> (Vec<LastWill>, Option<u32>) {
         let mut wills = Vec::new();
         let next = self.sessions.walk(from, limit, |_, entry| {
-            wills.extend(self.entrusted(entry).into_iter().chain(self.presence.last_will(entry)));
+            wills.extend(self.replicated_will(entry).into_iter().chain(self.presence.last_will(entry)));
         });
         (wills, next)
     }
@@ -320,7 +328,7 @@ impl Shard {
     /// Publishes `disconnected` for some restored sessions that had a connection. Returns whether more are left.
     pub(crate) fn publish_interrupted(&mut self) -> bool {
         let (interrupted, has_more) = self.presence.take_interrupted(MAX_EVENTS_PER_TURN);
-        interrupted.into_iter().for_each(|(client_id, epoch)| self.tell_failure_of(&client_id, epoch));
+        interrupted.into_iter().for_each(|(client_id, epoch)| self.publish_failure_event(&client_id, epoch));
         has_more
     }
 }
@@ -336,8 +344,8 @@ fn last_will(client_id: &Arc<str>, identity: &Identity, epoch: Epoch, will: &Wil
 
 /// Delivers the duplicate of a will to the sessions that have just failed over. A failing node may have sent the
 /// original here, although its replica never got it.
-pub(crate) fn repeat_for_recovered(boxes: &Boxes, will: &mqtt::message::SharedMessage) {
+pub(crate) fn redeliver_to_recovered(boxes: &WorkerMailboxes, will: &mqtt::message::SharedMessage) {
     for mailbox in boxes.iter().filter(|_| is_will(will.id)) {
-        mailbox.send(Command::RepeatWill(will.clone()));
+        mailbox.send(Command::RedeliverWill(will.clone()));
     }
 }

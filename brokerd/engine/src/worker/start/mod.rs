@@ -1,6 +1,6 @@
 //! Starts and stops the worker threads, and runs their main loop.
 
-pub(crate) mod rounds;
+pub(crate) mod main_loop;
 
 use std::num::NonZeroU64;
 use std::sync::Arc;
@@ -11,7 +11,7 @@ use brokerd_base::BackgroundThread;
 use brokerd_base::alarms::Repeats;
 use brokerd_base::metrics::{Counters, Metrics};
 use brokerd_base::overload::Overload;
-use brokerd_base::registry::{Clock, Elsewhere};
+use brokerd_base::registry::{Clock, ClusterRegistry};
 use brokerd_base::retain::Retained;
 use brokerd_base::router::{Forward, Index};
 use brokerd_base::time::NodeClock;
@@ -23,28 +23,28 @@ use tokio::task::spawn_local;
 use tokio_util::sync::CancellationToken;
 
 use crate::transport::{SharedThread, Sockets};
-use crate::worker::connect::{attach, greet, parting};
+use crate::worker::connect::{attach, handshake, linger};
 use crate::worker::handle::Handle;
 use crate::worker::journal::transactions::Transactions;
 use crate::worker::mailbox::command::Task;
 use crate::worker::mailbox::{Mail, Mailbox};
-use crate::worker::settings::rewrite::{Automatic, Rewrite};
+use crate::worker::settings::rewrite::{AutoSubscription, Rewrite};
 use crate::worker::settings::settings;
 use crate::worker::shard::Shard;
 use crate::worker::shard::restore::Restored;
 use crate::worker::shared::Shared;
-use crate::worker::transfer::batch::{give, take};
+use crate::worker::transfer::batch::{source, target};
 use crate::worker::transfer::{evacuate, relay, resume, serve, shared_store, unclaimed};
 use crate::worker::workers::Workers;
 
-pub struct Parts {
+pub struct Dependencies {
     pub index: Arc<Index>,
     pub retained: Arc<Retained>,
     pub clock: Arc<Clock>,
     /// The node's own values under `$SYS`.
     pub system: Arc<Retained>,
     pub forward: Arc<dyn Forward>,
-    pub elsewhere: Arc<dyn Elsewhere>,
+    pub elsewhere: Arc<dyn ClusterRegistry>,
     pub access: Access,
     /// Which work to skip under memory pressure.
     pub overload: Arc<Overload>,
@@ -61,8 +61,8 @@ pub struct Parts {
 }
 
 impl Workers {
-    pub async fn start(&self, config: &Config, parts: Parts, restored: Vec<Restored>) -> std::io::Result<()> {
-        let settings = settings(config, self.queue_troubles.clone());
+    pub async fn start(&self, config: &Config, parts: Dependencies, restored: Vec<Restored>) -> std::io::Result<()> {
+        let settings = settings(config, self.queue_problems.clone());
         self.rulebook.configure(config);
         if let Some(one_in) = NonZeroU64::new(config.otel.sample).filter(|_| config.otel.steps.is_some()) {
             self.traces.note_ways(one_in);
@@ -71,16 +71,16 @@ impl Workers {
         self.is_store_shared.store(is_store_shared, Ordering::Relaxed);
         let are_many = self.workers() > 1;
         let transactions = parts.store.clone().filter(|_| are_many).map(|store| {
-            let boxes = self.boxes.clone();
-            Transactions::new(store, move |worker| boxes.of(worker).post(Mail::Joined))
+            let boxes = self.mailboxes.clone();
+            Transactions::new(store, move |worker| boxes.get(worker).post(Mail::TransactionSubmitted))
         });
         let shared = Arc::new(Shared {
-            boxes: self.boxes.clone(),
+            mailboxes: self.mailboxes.clone(),
             index: parts.index,
             retained: parts.retained,
-            system: parts.system,
+            system_retained: parts.system,
             forward: parts.forward,
-            elsewhere: parts.elsewhere,
+            cluster: parts.elsewhere,
             exclusives: self.exclusives.clone(),
             access: parts.access,
             overload: parts.overload,
@@ -91,26 +91,26 @@ impl Workers {
             backlogs: Arc::default(),
             offline: Arc::default(),
             connected: self.connected.clone(),
-            refusals: Arc::default(),
+            log_limits: Arc::default(),
             traces: self.traces.clone(),
             rulebook: self.rulebook.clone(),
             rewrite: Rewrite::new(&config.rewrite, settings.decode),
-            automatic: config.auto_subscribe.iter().map(Automatic::new).collect(),
+            auto_subscribe: config.auto_subscribe.iter().map(AutoSubscription::new).collect(),
             settings,
             time: parts.time,
-            begins: parts.begins,
+            timers_start: parts.begins,
             background: Arc::new(BackgroundThread::start("workers")?),
             origin: parts.origin,
             node: parts.node,
 
-            hybrid: parts.clock,
+            hybrid_clock: parts.clock,
         });
         if let Some(store) = &shared.store {
-            let boxes = self.boxes.clone();
-            store.when_late(move || boxes.iter().for_each(|mailbox| mailbox.post(Mail::Late)));
+            let boxes = self.mailboxes.clone();
+            store.when_late(move || boxes.iter().for_each(|mailbox| mailbox.post(Mail::StoreTimeout)));
         }
         let (mut restored, mut waits) = (restored.into_iter(), Vec::new());
-        for worker in 0..self.boxes.iter().len() {
+        for worker in 0..self.mailboxes.iter().len() {
             let worker = u16::try_from(worker).map_err(std::io::Error::other)?;
             let (shared, counters) = (shared.clone(), parts.metrics.block());
             let restored = restored.next().unwrap_or_default();
@@ -132,7 +132,7 @@ impl Workers {
         for is_ready in waits {
             is_ready.await.unwrap_or(Ok(()))?; // a worker that has ended has already reported its error
         }
-        self.boxes.open();
+        self.mailboxes.open();
         Ok(())
     }
 
@@ -142,7 +142,7 @@ impl Workers {
         self.is_stopping.store(true, Ordering::Release);
         for _ in 0..2 {
             let mut waits = Vec::new();
-            for mailbox in self.boxes.iter() {
+            for mailbox in self.mailboxes.iter() {
                 let (done, wait) = oneshot::channel();
                 mailbox.post(Mail::Shutdown(done));
                 waits.push(wait);
@@ -168,10 +168,10 @@ fn run(
 ) {
     let _timers = shared.background.runtime().enter();
     let shard = restore(worker, shared, counters, restored, registry);
-    let mailbox = shared.boxes.of(worker);
-    mailbox.alarm.wakes(Box::new(move || drop(waker.wake()))); // writing to an eventfd cannot fail here
+    let mailbox = shared.mailboxes.get(worker);
+    mailbox.unparker.set_waker(Box::new(move || drop(waker.wake()))); // writing to an eventfd cannot fail here
     let _ = ready.send(Ok(())); // the caller may be gone
-    rounds::go(&shard, mailbox, &mut sockets, live(shard.clone(), shared, mailbox));
+    main_loop::run(&shard, mailbox, &mut sockets, mail_loop(shard.clone(), shared, mailbox));
 }
 
 /// Like [`run`], for a simulated node, whose workers are tasks of one thread.
@@ -187,10 +187,10 @@ fn start_task(
     simulation::with(|machine| machine.watch_clients(wake.clone()));
     let mut work = Box::pin(async move {
         let shard = restore(worker, &shared, counters, restored, registry);
-        let (mailbox, rung) = (shared.boxes.of(worker), wake.clone());
-        mailbox.alarm.wakes(Box::new(move || rung.notify_one()));
+        let (mailbox, rung) = (shared.mailboxes.get(worker), wake.clone());
+        mailbox.unparker.set_waker(Box::new(move || rung.notify_one()));
         let _ = ready.send(Ok(())); // the caller may be gone
-        rounds::go_as_task(&shard, mailbox, &mut sockets, &wake, live(shard.clone(), &shared, mailbox)).await;
+        main_loop::run_as_task(&shard, mailbox, &mut sockets, &wake, mail_loop(shard.clone(), &shared, mailbox)).await;
     });
     spawn_local(std::future::poll_fn(move |context| thread.enter(|| work.as_mut().poll(context))));
     Ok(())
@@ -208,43 +208,43 @@ fn restore(
     shard
 }
 
-async fn live(shard: Handle, shared: &Shared, mailbox: &Mailbox) {
-    let (begins, waiting) = (shared.begins.clone(), shard.clone());
+async fn mail_loop(shard: Handle, shared: &Shared, mailbox: &Mailbox) {
+    let (begins, waiting) = (shared.timers_start.clone(), shard.clone());
     spawn_local(async move {
         begins.cancelled().await;
-        waiting.look().begin_timers();
+        waiting.borrow_no_clock().begin_timers();
     });
     let (mut mail, mut streak) = (Vec::new(), 0);
     loop {
-        mailbox.arrival(&mut streak).await;
+        mailbox.wait(&mut streak).await;
         let was_full = mailbox.take(&mut mail);
         let mut farewell = None;
         for one in mail.drain(..) {
             match one {
-                Mail::Task(task) => start(shard.clone(), task),
+                Mail::Task(task) => spawn_task(shard.clone(), task),
                 // Process the rest of the mail first. Its senders would count dropped messages as delivered.
                 Mail::Shutdown(done) => farewell = Some(done),
-                other => shard.borrow_mut().handle(other),
+                other => shard.borrow_mut().handle_mail(other),
             }
         }
         if let Some(done) = farewell {
             let is_second = shard.borrow().is_stopping();
             shard.borrow_mut().shut_down();
-            hand_over_all(&shard, shared).await; // from here on, no task waits for another worker
+            submit_remaining(&shard, shared).await; // from here on, no task waits for another worker
             let _ = done.send(());
             if is_second {
-                parting::all_parted(&shard).await;
+                linger::await_lingering(&shard).await;
                 return;
             }
         }
         if was_full {
-            shared.boxes.announce_drained();
+            shared.mailboxes.notify_drained();
         }
     }
 }
 
 /// Submits the last changes to the store, however long that takes. The caller that stops the node sets the deadline.
-async fn hand_over_all(shard: &Handle, shared: &Shared) {
+async fn submit_remaining(shard: &Handle, shared: &Shared) {
     loop {
         let is_taken = shard.borrow_mut().submit_all();
         match &shared.store {
@@ -254,21 +254,23 @@ async fn hand_over_all(shard: &Handle, shared: &Shared) {
     }
 }
 
-fn start(shard: Handle, task: Task) {
+fn spawn_task(shard: Handle, task: Task) {
     drop(match task {
         Task::Listen(accepting) => spawn_local(accepting),
-        Task::Greet(accepted) => spawn_local(greet::greet(shard, accepted)),
-        Task::Attach(handover) => spawn_local(attach::arrive(shard, *handover)),
+        Task::Handshake(accepted) => spawn_local(handshake::handle_connection(shard, accepted)),
+        Task::Attach(handover) => spawn_local(attach::attach_handover(shard, *handover)),
         Task::Rematch(messages, done) => spawn_local(relay::rematch(shard, messages, done)),
-        Task::SettleUnclaimed => spawn_local(unclaimed::settle_all(shard)),
+        Task::ResolveUnclaimed => spawn_local(unclaimed::resolve_all(shard)),
         Task::LoadMembers(members) => spawn_local(resume::load_members(shard, members)),
         Task::Adopt(head, done) => spawn_local(shared_store::adopt(shard, *head, done)),
-        Task::Fetch(fetch, page) => spawn_local(serve::hand_over(shard, *fetch, page)),
-        Task::Take(owned, expiry, from, done) => spawn_local(evacuate::take(shard, *owned, expiry, from, done)),
+        Task::Fetch(fetch, page) => spawn_local(serve::serve_page(shard, *fetch, page)),
+        Task::Take(owned, expiry, from, done) => spawn_local(evacuate::accept_offer(shard, *owned, expiry, from, done)),
         Task::TakeBatch(from, part, done) => {
-            spawn_local(async { drop(done.send(take::take(shard, from, part).await)) })
+            spawn_local(async { drop(done.send(target::take_batch(shard, from, part).await)) })
         }
-        Task::FetchBatch(part, done) => spawn_local(async { drop(done.send(serve::pages(shard, part).await)) }),
-        Task::DeleteBatch(part, done) => spawn_local(async { drop(done.send(give::delete(shard, part).await)) }),
+        Task::FetchBatch(part, done) => spawn_local(async { drop(done.send(serve::serve_pages(shard, part).await)) }),
+        Task::DeleteBatch(part, done) => {
+            spawn_local(async { drop(done.send(source::delete_moved(shard, part).await)) })
+        }
     });
 }

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use brokerd_access::auth::Identity;
 use brokerd_base::registry::{Epoch, Fetch, MovingMessage, MovingPage, Unfetched, is_sent_once};
 use brokerd_base::time::Reading;
-use mqtt::session::{KeptMessage, Session, Stage};
+use mqtt::session::{MessageMeta, Session, Stage};
 use mqtt::{MessageId, PacketId};
 use store::{Batch, Body, Coming, Entry, Op, SessionRecord, Sid, Store};
 use tokio::sync::oneshot;
@@ -14,7 +14,7 @@ use tokio::sync::oneshot;
 use crate::worker::handle::Handle;
 use crate::worker::journal::records;
 use crate::worker::parts::takeover::arrivals::watermarks_among;
-use crate::worker::parts::takeover::seen::Seen;
+use crate::worker::parts::takeover::seen::DuplicateFilter;
 use crate::worker::parts::takeover::watermarks::Watermarks;
 use crate::worker::sessions::table::SessionHandle;
 use crate::worker::shard::Shard;
@@ -22,96 +22,96 @@ use crate::worker::shard::arrival::FetchedSession;
 use crate::worker::transfer::resume;
 
 /// A session that is being received.
-pub(crate) struct Building<'a> {
+pub(crate) struct SessionBuilder<'a> {
     shard: &'a Handle,
     store: Option<Arc<Store>>,
     client_id: Arc<str>,
     epoch: Epoch,
-    begun: Option<Begun>,
-    after: u64,
+    session: Option<PartialSession>,
+    last_seq: u64,
     /// The watermarks of the first page.
-    marks: Vec<MessageId>,
+    watermarks: Vec<MessageId>,
     unfetched: Option<Unfetched>,
     /// The received part of a record or message that spans several pages.
-    piece: Vec<u8>,
+    chunk: Vec<u8>,
     /// For a session in a batch: the number that the store has reserved, if the node has a store.
     reserved: Option<Sid>,
     is_in_batch: bool,
 }
 
-struct Begun {
+struct PartialSession {
     session: Session,
     identity: Identity,
     record: SessionRecord,
     sid: Option<Sid>,
     incoming: Option<Coming>,
-    marks: Watermarks,
+    watermarks: Watermarks,
     /// Its messages that no watermark covers, such as wills. They may still be on their way to this node.
-    seen: Seen,
-    remembers_all: bool,
+    seen: DuplicateFilter,
+    records_all_ids: bool,
 }
 
-impl<'a> Building<'a> {
+impl<'a> SessionBuilder<'a> {
     pub(crate) fn new(shard: &'a Handle, store: Option<Arc<Store>>, client_id: Arc<str>, epoch: Epoch) -> Self {
         Self {
             shard,
             store,
             client_id,
             epoch,
-            begun: None,
-            after: 0,
-            marks: Vec::new(),
+            session: None,
+            last_seq: 0,
+            watermarks: Vec::new(),
             unfetched: None,
-            piece: Vec::new(),
+            chunk: Vec::new(),
             reserved: None,
             is_in_batch: false,
         }
     }
 
-    pub(crate) fn next(&self) -> Fetch {
+    pub(crate) fn next_fetch(&self) -> Fetch {
         Fetch {
             client_id: self.client_id.clone(),
             epoch: self.epoch,
-            after: self.after,
-            is_head: self.begun.is_none(),
+            after: self.last_seq,
+            is_head: self.session.is_none(),
             is_drained: false,
-            offset: self.piece.len(),
+            offset: self.chunk.len(),
         }
     }
 
     pub(crate) const fn last_seq(&self) -> u64 {
-        self.after
+        self.last_seq
     }
 
     /// Adds a page. Returns the reason if that fails.
-    pub(crate) async fn add(&mut self, page: MovingPage) -> Result<(), &'static str> {
+    pub(crate) async fn add_page(&mut self, page: MovingPage) -> Result<(), &'static str> {
         let clock = Reading { wall: page.wall, ..self.shard.borrow().shared().clock() };
-        let (mut ops, is_first) = (Vec::new(), self.begun.is_none());
+        let (mut ops, is_first) = (Vec::new(), self.session.is_none());
         if is_first {
-            self.piece.extend_from_slice(&page.record);
+            self.chunk.extend_from_slice(&page.record);
             if page.record_missing > 0 {
                 return Ok(());
             }
-            let record = std::mem::take(&mut self.piece);
+            let record = std::mem::take(&mut self.chunk);
             ops = self.begin(&record, &page.received, clock).await?;
-            self.marks = page.marks;
+            self.watermarks = page.marks;
 
             self.unfetched = page.unfetched.filter(|earlier| *earlier.node != *self.shard.borrow().shared().node);
         }
-        let Some(begun) = &mut self.begun else { return Err("its beginning is missing") };
+        let Some(begun) = &mut self.session else { return Err("its beginning is missing") };
         if is_first {
-            watermarks_among(&self.marks).for_each(|id| begun.marks.hear(id));
+            watermarks_among(&self.watermarks).for_each(|id| begun.watermarks.advance(id));
         }
         for message in page.messages {
-            self.piece.extend_from_slice(&message.entry);
+            self.chunk.extend_from_slice(&message.entry);
             if message.missing > 0 {
                 return commit(self.shard, self.store.as_deref(), ops).await;
             }
             let shard = self.shard.borrow();
-            begun.append(&message, &std::mem::take(&mut self.piece), clock, &shard, self.epoch, &mut ops)?;
-            self.after = message.seq;
+            begun.append(&message, &std::mem::take(&mut self.chunk), clock, &shard, self.epoch, &mut ops)?;
+            self.last_seq = message.seq;
         }
-        self.after = self.after.max(page.up_to);
+        self.last_seq = self.last_seq.max(page.up_to);
         let is_complete = page.is_last && !self.shard.borrow().service().is_replicated();
         if let (true, Some(sid)) = (is_complete, begun.sid) {
             // With the last page, the session becomes one of this node's.
@@ -128,11 +128,11 @@ impl<'a> Building<'a> {
         sid: Option<Sid>,
         ops: &mut Vec<Op>,
     ) -> Result<(), &'static str> {
-        (self.reserved, self.is_in_batch, self.after) = (sid, true, page.up_to);
+        (self.reserved, self.is_in_batch, self.last_seq) = (sid, true, page.up_to);
         let clock = Reading { wall: page.wall, ..self.shard.borrow().shared().clock() };
         ops.extend(self.begin(&page.record, &page.received, clock).await?);
-        let (begun, shard) = (self.begun.as_mut().ok_or("its beginning is missing")?, self.shard.borrow());
-        begun.remembers_all = true;
+        let (begun, shard) = (self.session.as_mut().ok_or("its beginning is missing")?, self.shard.borrow());
+        begun.records_all_ids = true;
         page.messages
             .iter()
             .try_for_each(|message| begun.append(message, &message.entry, clock, &shard, self.epoch, ops))
@@ -144,19 +144,19 @@ impl<'a> Building<'a> {
             return Err("it belongs to another client");
         }
         let here = self.shard.borrow().shared().clock();
-        let (identity, kept) = records::kept(record.clone(), clock);
+        let (identity, kept) = records::from_record(record.clone(), clock);
         record.detached_at = Some(kept.detached_at.map_or(here.wall, |at| here.to_wall(at)));
         let received: Vec<PacketId> = received.iter().filter_map(|id| PacketId::new(*id)).collect();
         let mut session = Session::restore(self.client_id.clone(), kept, received.iter().copied(), [], clock.now);
         session.number();
-        self.shard.borrow_mut().free_place(&self.client_id);
+        self.shard.borrow_mut().unstore_outdated(&self.client_id);
         let mut ops = Vec::new();
         let mut incoming = None;
         let sid = match &self.store {
             Some(store) => {
                 let claimed = match self.reserved {
                     Some(sid) => Ok(sid),
-                    None => resume::claim(self.shard, store, &self.client_id, self.epoch).await,
+                    None => resume::reserve_sid(self.shard, store, &self.client_id, self.epoch).await,
                 };
                 let (sid, epoch) = (claimed.map_err(|_| "the store cannot create the session")?, self.epoch.0);
                 incoming = Some(store.coming(sid));
@@ -165,33 +165,33 @@ impl<'a> Building<'a> {
             }
             None => None,
         };
-        self.begun = Some(Begun {
+        self.session = Some(PartialSession {
             session,
             identity,
             record,
             sid,
             incoming,
-            marks: Watermarks::default(),
-            seen: Seen::default(),
-            remembers_all: false,
+            watermarks: Watermarks::default(),
+            seen: DuplicateFilter::default(),
+            records_all_ids: false,
         });
         Ok(ops)
     }
 
-    pub(crate) fn give_up(self) {
-        let Some(begun) = self.begun else { return };
+    pub(crate) fn abort(self) {
+        let Some(begun) = self.session else { return };
         let mut shard = self.shard.borrow_mut();
-        shard.drop_copy(&self.client_id); // it has lost its stored messages
+        shard.drop_departing(&self.client_id); // it has lost its stored messages
         if let Some(sid) = begun.sid {
-            shard.note(Op::DropSession { sid, epoch: self.epoch.0 });
+            shard.push_op(Op::DropSession { sid, epoch: self.epoch.0 });
         }
     }
 
     /// Makes the complete session live, unless a later one exists. Returns its handle, the version of its routes, and a
     /// guard to hold until everything is in the store.
-    pub(crate) fn take_up(self) -> Option<(SessionHandle, u64, Option<Coming>)> {
-        let Begun { session, identity, record, sid, incoming, marks, seen, .. } = self.begun?;
-        let Self { epoch, after, marks: page_marks, unfetched, is_in_batch, .. } = self;
+    pub(crate) fn activate(self) -> Option<(SessionHandle, u64, Option<Coming>)> {
+        let PartialSession { session, identity, record, sid, incoming, watermarks: marks, seen, .. } = self.session?;
+        let Self { epoch, last_seq: after, watermarks: page_marks, unfetched, is_in_batch, .. } = self;
         let detached_at = record.detached_at.unwrap_or_default();
         let fetched = FetchedSession {
             session,
@@ -199,10 +199,10 @@ impl<'a> Building<'a> {
             sid,
             epoch,
             detached_at,
-            after,
-            marks,
+            last_seq: after,
+            watermarks: marks,
             seen,
-            page_marks,
+            page_watermarks: page_marks,
             unfetched,
             is_in_batch,
         };
@@ -210,7 +210,7 @@ impl<'a> Building<'a> {
     }
 }
 
-impl Begun {
+impl PartialSession {
     fn append(
         &mut self,
         message: &MovingMessage,
@@ -221,20 +221,21 @@ impl Begun {
         ops: &mut Vec<Op>,
     ) -> Result<(), &'static str> {
         let (seq, id, limits) = (message.seq, PacketId::new(message.packet_id), &shard.shared().settings.session);
-        let entry = if message.is_released { None } else { Some(read(bytes)?) };
+        let entry = if message.is_released { None } else { Some(decode_message(bytes)?) };
         let stage = match id {
             None => Stage::Queued,
             Some(id) if message.is_released => Stage::Released(id),
             Some(id) => Stage::Sent(id),
         };
-        let delivery = entry.map(|(entry, message)| records::delivery(store::Stored { seq, entry, message }, clock));
+        let delivery = entry.map(|(entry, message)| records::to_delivery(store::Stored { seq, entry, message }, clock));
         // A retained message may have come by way of another node, ahead of earlier messages.
-        let is_late =
-            |one: &mqtt::session::Delivery| !one.retain && one.shared.is_none() && !self.marks.has(one.message.id);
+        let is_late = |one: &mqtt::session::Delivery| {
+            !one.retain && one.shared.is_none() && !self.watermarks.covers(one.message.id)
+        };
         if let Some(delivery) =
-            delivery.as_ref().filter(|one| self.remembers_all || is_sent_once(one.message.id) || is_late(one))
+            delivery.as_ref().filter(|one| self.records_all_ids || is_sent_once(one.message.id) || is_late(one))
         {
-            self.seen.note(delivery.copy_id());
+            self.seen.insert(delivery.copy_id());
         }
         // Only QoS 2 messages can be released.
         let qos = delivery.as_ref().map_or(mqtt::Qos::ExactlyOnce, |delivery| delivery.qos);
@@ -245,7 +246,7 @@ impl Begun {
                 sid,
                 epoch,
                 seq,
-                entry: records::entry(delivery, || here),
+                entry: records::to_entry(delivery, || here),
             }));
             match stage {
                 Stage::Queued => {}
@@ -254,13 +255,13 @@ impl Begun {
             }
         }
         let expires_at = delivery.as_ref().and_then(|delivery| delivery.message.expires_at);
-        let kept = KeptMessage { seq, qos, size: 0, expires_at, stage };
+        let kept = MessageMeta { seq, qos, size: 0, expires_at, stage };
         self.session.append(kept, delivery, limits);
         Ok(())
     }
 }
 
-fn read(bytes: &[u8]) -> Result<(Entry, mqtt::message::SharedMessage), &'static str> {
+fn decode_message(bytes: &[u8]) -> Result<(Entry, mqtt::message::SharedMessage), &'static str> {
     let entry = store::decode_entry(bytes).map_err(|_| "a message is unreadable")?;
     let Body::Inline(message) = &entry.body else { return Err("a message has no body") };
     let message = message.clone();
@@ -273,7 +274,7 @@ pub(crate) async fn commit(shard: &Handle, store: Option<&Store>, ops: Vec<Op>) 
     let (answer, answered) = oneshot::channel();
     let done = Box::new(move |result| drop(answer.send(result)));
     store.submit(Batch { ops, done }).map_err(|_| "the store is overloaded")?;
-    match resume::in_time(shard, answered).await {
+    match resume::with_timeout(shard, answered).await {
         Ok(Ok(Ok(outcome))) if !outcome.is_full && outcome.fenced.is_empty() => Ok(()),
         _ => Err("the store has not saved it"),
     }

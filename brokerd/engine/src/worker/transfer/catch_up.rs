@@ -15,34 +15,36 @@ use tokio::time::{Instant, sleep, timeout};
 
 use crate::worker::handle::Handle;
 use crate::worker::parts::takeover::arrivals::Arrival;
-use crate::worker::parts::takeover::gaps::Source;
+use crate::worker::parts::takeover::gaps::NodeGaps;
 use crate::worker::sessions::table::SessionHandle;
 use crate::worker::shard::Shard;
-use crate::worker::transfer::fetch::{GAP, MAX_DURATION};
+use crate::worker::transfer::fetch::{BUSY_RETRY_DELAY, PAGE_TIMEOUT};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// With more sessions or filters, the whole log is read.
 const MAX_FILTERS: usize = 64;
 /// How many held messages are delivered in one step.
-const AT_ONCE: usize = 256;
+const HELD_BATCH_SIZE: usize = 256;
 /// A node starts its log at the latest this long after a link has failed.
-const LEASE: Duration = Duration::from_secs(2);
+const LOG_START_DELAY: Duration = Duration::from_secs(2);
 
 /// Reads logs while the previous node waits for a failed link. The session gets newer messages meanwhile, which would
 /// overtake older ones if the link to this node failed too. Runs until it is dropped.
 pub(crate) async fn read_early<T>(shard: &Handle, session: SessionHandle) -> T {
-    for (delay, nodes) in [(GAP, Arrival::unreachable as fn(&Arrival) -> BTreeSet<NodeTag>), (LEASE, Arrival::senders)]
-    {
+    for (delay, nodes) in [
+        (BUSY_RETRY_DELAY, Arrival::unreachable as fn(&Arrival) -> BTreeSet<NodeTag>),
+        (LOG_START_DELAY, Arrival::senders),
+    ] {
         sleep(delay).await;
         let nodes = shard.borrow().arrivals().get(session).map(nodes).unwrap_or_default();
         for node in nodes {
-            read_for_one(shard, session, node).await;
+            read_for_session(shard, session, node).await;
         }
     }
     std::future::pending().await
 }
 
-async fn read_for_one(handle: &Handle, session: SessionHandle, node: NodeTag) {
+async fn read_for_session(handle: &Handle, session: SessionHandle, node: NodeTag) {
     let forward = handle.borrow().shared().forward.clone();
     let filters: Vec<_> = plain_filters(&handle.borrow(), session).take(MAX_FILTERS + 1).map(str::to_owned).collect();
     let mut next = (1..=MAX_FILTERS).contains(&filters.len()).then(MessageId::default);
@@ -59,12 +61,13 @@ async fn read_for_one(handle: &Handle, session: SessionHandle, node: NodeTag) {
 }
 
 /// Opens the gaps of a session that has just arrived. `unreachable` adds to the nodes that its pages have named.
-pub(crate) async fn begin(shard: &Handle, session: SessionHandle, unreachable: Vec<NodeTag>) {
-    let until = Instant::now() + MAX_DURATION;
+pub(crate) async fn begin_catch_up(shard: &Handle, session: SessionHandle, unreachable: Vec<NodeTag>) {
+    let until = Instant::now() + PAGE_TIMEOUT;
     for node in open_gaps(shard, session, unreachable) {
-        let may_fill = || shard.look().arrivals_mut().gaps().source(node).is_some_and(|it| it.may_fill_soon(session));
+        let may_fill =
+            || shard.borrow_no_clock().arrivals_mut().gaps().for_node(node).is_some_and(|it| it.may_fill_soon(session));
         while may_fill() && Instant::now() < until {
-            sleep(GAP).await;
+            sleep(BUSY_RETRY_DELAY).await;
         }
     }
 }
@@ -84,12 +87,12 @@ fn open_gaps(handle: &Handle, session: SessionHandle, unreachable: Vec<NodeTag>)
         if received.iter().any(|id| NodeTag::of_message(*id) == node) {
             awaited.push(node);
         }
-        let has_task = shard.arrivals_mut().gaps().source(node).is_some();
+        let has_task = shard.arrivals_mut().gaps().for_node(node).is_some();
         if !shard.arrivals_mut().gaps().open(node, session, marks, received) {
             shard.counters().inc(Metric::LateMessagesMissed);
             shard.log().node_limit("sessions that moved in a partition", "a worker waits for 1,048,576 logs at most");
         } else if !has_task {
-            let reader = Reader { shard: handle.clone(), node, swept_at: Instant::now(), was_unreachable: true };
+            let reader = LogReader { shard: handle.clone(), node, swept_at: Instant::now(), was_unreachable: true };
             drop(tokio::task::spawn_local(reader.run()));
         }
     }
@@ -102,7 +105,7 @@ fn plain_filters(shard: &Shard, session: SessionHandle) -> impl Iterator<Item = 
     plain.map(|filter| filter.strip_prefix("$exclusive/").unwrap_or(filter))
 }
 
-struct Reader {
+struct LogReader {
     shard: Handle,
     node: NodeTag,
     swept_at: Instant,
@@ -110,12 +113,12 @@ struct Reader {
     was_unreachable: bool,
 }
 
-impl Reader {
+impl LogReader {
     async fn run(mut self) {
-        while !self.shard.look().arrivals_mut().gaps().remove_if_unused(self.node) {
-            if self.source(Source::begin_read) {
+        while !self.shard.borrow_no_clock().arrivals_mut().gaps().remove_if_unused(self.node) {
+            if self.with_gaps(NodeGaps::begin_read) {
                 if !self.read_log().await {
-                    self.count_missed(self.source(|source| source.readers().len() as u64));
+                    self.count_missed(self.with_gaps(|source| source.readers().len() as u64));
                 }
                 self.release_held().await;
             } else {
@@ -125,8 +128,8 @@ impl Reader {
         }
     }
 
-    fn source<T: Default>(&self, act: impl FnOnce(&mut Source) -> T) -> T {
-        self.shard.look().arrivals_mut().gaps().source(self.node).map(act).unwrap_or_default()
+    fn with_gaps<T: Default>(&self, act: impl FnOnce(&mut NodeGaps) -> T) -> T {
+        self.shard.borrow_no_clock().arrivals_mut().gaps().for_node(self.node).map(act).unwrap_or_default()
     }
 
     /// Returns false if the node sends new messages, but not its log. Its publishers must not wait for ever.
@@ -134,12 +137,12 @@ impl Reader {
         let forward = self.shard.borrow().shared().forward.clone();
         let (mut after, mut stalled_since) = (MessageId::default(), Instant::now());
         while let Some(filters) = self.filters() {
-            if stalled_since.elapsed() > MAX_DURATION || self.source(|source| source.is_full()) {
+            if stalled_since.elapsed() > PAGE_TIMEOUT || self.with_gaps(|source| source.is_full()) {
                 return false;
             }
             let read = forward.read_log(self.node, after, filters.clone()).await;
             let is_unreachable = matches!(read, LogRead::Unreachable);
-            self.source(|source| source.set_unreachable(is_unreachable));
+            self.with_gaps(|source| source.set_unreachable(is_unreachable));
             match read {
                 // The page may lack the messages of a new subscription.
                 LogRead::Page(..) if self.filters().is_some_and(|now| now != filters) => {}
@@ -149,7 +152,7 @@ impl Reader {
                     (after, stalled_since) = (next, Instant::now());
                 }
                 _ => {
-                    if is_unreachable || !self.source(|source| source.holds_messages()) {
+                    if is_unreachable || !self.with_gaps(|source| source.holds_messages()) {
                         stalled_since = Instant::now();
                     }
                     sleep(POLL_INTERVAL).await;
@@ -162,7 +165,7 @@ impl Reader {
 
     /// The filters of the readers, or an empty list for all messages. `None` if they need no message.
     fn filters(&self) -> Option<Vec<String>> {
-        let readers: Vec<_> = self.source(|source| source.readers().take(MAX_FILTERS + 1).collect());
+        let readers: Vec<_> = self.with_gaps(|source| source.readers().take(MAX_FILTERS + 1).collect());
         let shard = self.shard.borrow();
         let of_each = readers.iter().flat_map(|session| plain_filters(&shard, *session).take(MAX_FILTERS + 1));
         let filters: BTreeSet<&str> = of_each.collect();
@@ -174,13 +177,15 @@ impl Reader {
 
     async fn release_held(&self) {
         loop {
-            let held = self.source(|source| source.take_held(AT_ONCE));
-            let is_last = held.len() < AT_ONCE;
+            let held = self.with_gaps(|source| source.take_held(HELD_BATCH_SIZE));
+            let is_last = held.len() < HELD_BATCH_SIZE;
             let delivered = self.deliver(held.into_iter().map(|(it, from)| (LogEntry::new(it.id, it, 0), from)));
             if is_last {
                 // In the same step, so that no further message is held.
-                let receipts = self.source(|source| source.end_read(Instant::now()));
-                return receipts.into_iter().for_each(|done| self.shard.look().receipt(Some(done)));
+                let receipts = self.with_gaps(|source| source.end_read(Instant::now()));
+                return receipts
+                    .into_iter()
+                    .for_each(|done| self.shard.borrow_no_clock().confirm_after_commit(Some(done)));
             }
             delivered.await;
         }
@@ -194,11 +199,11 @@ impl Reader {
         shard.begin_turn();
         let count: u64 =
             entries.map(|(entry, from)| u64::from(shard.deliver_log_entry(self.node, &entry, from, &done))).sum();
-        shard.receipt(Some(done).filter(|_| count > 0));
+        shard.confirm_after_commit(Some(done).filter(|_| count > 0));
         async move {
             tokio::task::yield_now().await;
-            if matches!(timeout(MAX_DURATION, done_rx).await, Ok(Ok(outcome)) if outcome.is_refusal()) {
-                self.shard.borrow().count_not_kept(count);
+            if matches!(timeout(PAGE_TIMEOUT, done_rx).await, Ok(Ok(outcome)) if outcome.is_refusal()) {
+                self.shard.borrow().count_unstored(count);
             }
         }
     }
@@ -206,10 +211,11 @@ impl Reader {
     fn sweep(&mut self) {
         let shared = self.shard.borrow().shared().clone();
         self.was_unreachable = self.was_unreachable || shared.forward.unreachable(0).contains(&self.node);
-        if self.swept_at.elapsed() < shared.settings.arrival {
+        if self.swept_at.elapsed() < shared.settings.dedup_window {
             return;
         }
-        let expired = self.shard.look().sweep_gaps(self.node, Some(self.swept_at).filter(|_| !self.was_unreachable));
+        let expired =
+            self.shard.borrow_no_clock().sweep_gaps(self.node, Some(self.swept_at).filter(|_| !self.was_unreachable));
         if let Some(expired) = expired {
             (self.swept_at, self.was_unreachable) = (Instant::now(), false);
             self.count_missed(expired);

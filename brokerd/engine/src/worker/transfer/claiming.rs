@@ -8,53 +8,53 @@ use store::StoreError;
 use tokio::time::Instant;
 
 use crate::worker::handle::Handle;
-use crate::worker::parts::takeover::claims::By;
-use crate::worker::transfer::fetch::{MAX_DURATION, Taking};
-use crate::worker::transfer::unreplicated::Transfer;
+use crate::worker::parts::takeover::claims::ClaimKind;
+use crate::worker::transfer::fetch::{Fetcher, PAGE_TIMEOUT};
+use crate::worker::transfer::unreplicated::TransferGuard;
 
-pub(crate) struct Claiming {
+pub(crate) struct ActiveClaim {
     shard: Handle,
     client_id: Arc<str>,
-    by: By,
+    kind: ClaimKind,
     number: u64,
 
-    turn: Option<Transfer>,
+    transfer: Option<TransferGuard>,
 }
 
-impl Claiming {
-    pub(crate) async fn ask(shard: &Handle, claim: Claim, by: By) -> (Self, Result<Grant, Refusal>) {
-        let (holder, is_clean, elsewhere) =
-            (claim.holder, claim.clean_start, shard.borrow().shared().elsewhere.clone());
+impl ActiveClaim {
+    pub(crate) async fn request(shard: &Handle, claim: Claim, by: ClaimKind) -> (Self, Result<Grant, Refusal>) {
+        let (holder, is_clean, elsewhere) = (claim.holder, claim.clean_start, shard.borrow().shared().cluster.clone());
         let this = Self::begin(shard, claim.client_id.clone(), by);
         let granted = elsewhere.claim(claim).await;
-        this.answered(granted.as_ref().ok().map(|grant| grant.epoch), holder);
+        this.record_answer(granted.as_ref().ok().map(|grant| grant.epoch), holder);
         if is_clean && let Ok(grant) = &granted {
-            shard.borrow_mut().takeovers_mut().note_clean_start(&this.client_id, grant.epoch);
+            shard.borrow_mut().takeovers_mut().record_clean_start(&this.client_id, grant.epoch);
         }
         (this, granted)
     }
 
     /// The caller asks the registrar, and then calls [`Self::record_answer`].
-    pub(crate) fn begin(shard: &Handle, client_id: Arc<str>, by: By) -> Self {
+    pub(crate) fn begin(shard: &Handle, client_id: Arc<str>, by: ClaimKind) -> Self {
         let number = shard.borrow_mut().takeovers_mut().begin_claim(&client_id, by);
-        Self { shard: shard.clone(), client_id, by, number, turn: None }
+        Self { shard: shard.clone(), client_id, kind: by, number, transfer: None }
     }
 
-    pub(crate) fn answered(&self, granted: Option<Epoch>, holder: Holder) {
-        if self.by == By::Client {
+    pub(crate) fn record_answer(&self, granted: Option<Epoch>, holder: Holder) {
+        if self.kind == ClaimKind::Client {
             let owned = granted.map(|epoch| Owned { client_id: self.client_id.clone(), epoch, holder });
             self.shard.borrow_mut().takeovers_mut().answer_claim(&self.client_id, self.number, owned);
         }
     }
 
     /// Like [`Self::begin_transfer`] without waiting, for the only claim of an id on this node.
-    pub(crate) fn take_first_turn(&mut self, epoch: Epoch) {
-        self.turn = Some(Transfer::register(&self.shard, &self.client_id, epoch));
+    pub(crate) fn register_transfer(&mut self, epoch: Epoch) {
+        self.transfer = Some(TransferGuard::register(&self.shard, &self.client_id, epoch));
     }
 
     /// Waits for earlier CONNECTs on this node. Later ones then wait until this claim ends.
-    pub(crate) async fn take_turn(&mut self, epoch: Epoch) -> Result<(), StoreError> {
-        self.turn = Some(Taking::of(&self.shard, &self.client_id, epoch).begin(Instant::now() + MAX_DURATION).await?);
+    pub(crate) async fn begin_transfer(&mut self, epoch: Epoch) -> Result<(), StoreError> {
+        self.transfer =
+            Some(Fetcher::new(&self.shard, &self.client_id, epoch).begin(Instant::now() + PAGE_TIMEOUT).await?);
         Ok(())
     }
 
@@ -63,7 +63,7 @@ impl Claiming {
     /// # Errors
     /// Another node has got the id meanwhile.
     pub(crate) fn end(self, granted: Option<Epoch>) -> Result<(), Loss> {
-        drop(self.turn);
-        self.shard.borrow_mut().takeovers_mut().end_claim(&self.client_id, self.by, self.number, granted)
+        drop(self.transfer);
+        self.shard.borrow_mut().takeovers_mut().end_claim(&self.client_id, self.kind, self.number, granted)
     }
 }

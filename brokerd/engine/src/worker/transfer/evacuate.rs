@@ -8,20 +8,26 @@ use tokio::sync::oneshot;
 use crate::worker::handle::Handle;
 use crate::worker::journal::records;
 use crate::worker::mailbox::command::Task;
-use crate::worker::parts::takeover::claims::{By, holder_of};
+use crate::worker::parts::takeover::claims::{ClaimKind, holder_of};
 use crate::worker::sessions::entry::Entry;
 use crate::worker::shard::Shard;
 use crate::worker::shared::Shared;
-use crate::worker::transfer::claiming::Claiming;
-use crate::worker::transfer::fetch::Taking;
+use crate::worker::transfer::claiming::ActiveClaim;
+use crate::worker::transfer::fetch::Fetcher;
 use crate::worker::transfer::queue;
 use crate::worker::workers::{Cursor, Page, Workers};
 
-pub(crate) async fn take(shard: Handle, owned: Owned, session_expiry: u32, from: String, done: oneshot::Sender<bool>) {
-    let _ = done.send(take_one(&shard, owned, session_expiry, from).await); // the caller may have given up
+pub(crate) async fn accept_offer(
+    shard: Handle,
+    owned: Owned,
+    session_expiry: u32,
+    from: String,
+    done: oneshot::Sender<bool>,
+) {
+    let _ = done.send(take_offered(&shard, owned, session_expiry, from).await); // the caller may have given up
 }
 
-async fn take_one(shard: &Handle, owned: Owned, session_expiry: u32, from: String) -> bool {
+async fn take_offered(shard: &Handle, owned: Owned, session_expiry: u32, from: String) -> bool {
     let Owned { client_id, epoch, holder } = owned;
     if !shard.borrow().lacks_session(&client_id) || shard.borrow().takeovers().adopting().has(&client_id) {
         return false; // or an earlier request is still trying
@@ -37,15 +43,15 @@ async fn take_one(shard: &Handle, owned: Owned, session_expiry: u32, from: Strin
         session_expiry,
         known: epoch,
     };
-    let (claiming, granted) = Claiming::ask(shard, claim, By::Client).await;
+    let (claiming, granted) = ActiveClaim::request(shard, claim, ClaimKind::Client).await;
     if let Ok(grant) = &granted {
         // Without the session, this node answers that it has not taken it.
         let (taking, previous) =
-            (Taking::of(shard, &client_id, grant.epoch), grant.previous.as_deref().unwrap_or(&from));
+            (Fetcher::new(shard, &client_id, grant.epoch), grant.previous.as_deref().unwrap_or(&from));
         let _ = if in_progress.is_replicated {
-            taking.transfer(Some(previous)).await
+            taking.run_replicated(Some(previous)).await
         } else {
-            taking.run(Some(previous)).await
+            taking.run_unreplicated(Some(previous)).await
         };
     }
     let ended = claiming.end(granted.as_ref().ok().map(|grant| grant.epoch));
@@ -54,7 +60,7 @@ async fn take_one(shard: &Handle, owned: Owned, session_expiry: u32, from: Strin
     }
     let mut shard = shard.borrow_mut();
     if let Err(loss) = ended {
-        shard.superseded(&client_id, loss, oneshot::channel().0);
+        shard.handle_superseded(&client_id, loss, oneshot::channel().0);
         return false;
     }
     let slot = shard
@@ -62,8 +68,8 @@ async fn take_one(shard: &Handle, owned: Owned, session_expiry: u32, from: Strin
         .find(&client_id)
         .filter(|slot| shard.sessions().at(*slot).is_some_and(|entry| !entry.is_moving())); // otherwise the source takes it back
     if let Some(slot) = slot {
-        shard.unload(slot);
-        shard.will_waits(slot);
+        shard.unload_bodies(slot);
+        shard.replicate_will(slot);
     }
     slot.is_some()
 }
@@ -74,19 +80,19 @@ impl Workers {
     /// otherwise the session stays. Takes about 10 s at most, and may run for many sessions in parallel. Connected
     /// clients are skipped, because their sessions follow them. A bridge follows its session instead.
     pub async fn give(&self, client_id: &Arc<str>, to: &str) -> bool {
-        let worker = self.boxes.worker_of(client_id);
+        let worker = self.mailboxes.worker_of(client_id);
         let id = client_id.clone();
         let offline = move |shard: &mut Shard| {
             let slot = shard.sessions().find(&id)?;
             let entry = shard.sessions().at(slot)?;
             let is_free = (entry.conn.is_none() || entry.is_bridge())
-                && (!entry.is_moving() || shard.is_only_claimed(entry))
+                && (!entry.is_moving() || shard.is_unfetched(entry))
                 && !shard.takeovers().pending().has(&id);
             let holder = holder_of(&entry.identity.principal);
             let owned = Owned { client_id: id, epoch: entry.epoch, holder };
-            is_free.then(|| (owned, entry.session.expiry(), shard.shared().elsewhere.clone()))
+            is_free.then(|| (owned, entry.session.expiry(), shard.shared().cluster.clone()))
         };
-        match self.ask(worker, offline).await.flatten() {
+        match self.call(worker, offline).await.flatten() {
             Some((owned, session_expiry, elsewhere)) => elsewhere.give(owned, session_expiry, to.to_owned()).await,
             None => false,
         }
@@ -94,17 +100,18 @@ impl Workers {
 
     /// Whether a session is about to begin or arrive on this node.
     pub async fn has_arriving(&self) -> bool {
-        self.any(|shard| !shard.takeovers().pending().is_empty() || !shard.takeovers().adopting().is_empty()).await
+        self.any_worker(|shard| !shard.takeovers().pending().is_empty() || !shard.takeovers().adopting().is_empty())
+            .await
     }
 
     /// Whether this node still stores a session that another node has claimed.
     pub async fn has_departing(&self) -> bool {
-        self.any(|shard| shard.takeovers().has_leaving()).await
+        self.any_worker(|shard| shard.takeovers().has_departures()).await
     }
 
-    pub(crate) async fn any(&self, question: fn(&mut Shard) -> bool) -> bool {
-        for worker in self.numbers() {
-            if self.ask(worker, question).await == Some(true) {
+    pub(crate) async fn any_worker(&self, question: fn(&mut Shard) -> bool) -> bool {
+        for worker in self.worker_ids() {
+            if self.call(worker, question).await == Some(true) {
                 return true;
             }
         }
@@ -118,14 +125,14 @@ impl Workers {
                 rows.push(entry.session.client_id().clone());
             }
         };
-        self.page(from, limit, row).await
+        self.session_page(from, limit, row).await
     }
 
     /// See [`brokerd_base::registry::Owners::taken`].
-    pub(crate) async fn take_given(&self, owned: Owned, session_expiry: u32, from: String) -> bool {
-        let worker = self.boxes.worker_of(&owned.client_id);
+    pub(crate) async fn take_offered(&self, owned: Owned, session_expiry: u32, from: String) -> bool {
+        let worker = self.mailboxes.worker_of(&owned.client_id);
         let (done, is_done) = oneshot::channel();
-        self.boxes.of(worker).start(Task::Take(Box::new(owned), session_expiry, from, done));
+        self.mailboxes.get(worker).spawn(Task::Take(Box::new(owned), session_expiry, from, done));
         is_done.await.unwrap_or(false) // a worker that has ended takes nothing
     }
 

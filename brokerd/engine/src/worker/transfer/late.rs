@@ -8,13 +8,13 @@ use tokio::time::{Instant, sleep};
 use crate::worker::parts::takeover::TransferResult;
 use crate::worker::sessions::table::SessionHandle;
 use crate::worker::transfer::catch_up;
-use crate::worker::transfer::fetch::{GAP, Taking};
-use crate::worker::transfer::serve::settled;
+use crate::worker::transfer::fetch::{BUSY_RETRY_DELAY, Fetcher};
+use crate::worker::transfer::serve::flush_store;
 
-impl Taking {
+impl Fetcher {
     /// Collects messages that reached the previous node before all nodes knew the new route. Returns false if that node
     /// did not answer. It then keeps the messages until it is asked again.
-    pub(crate) async fn collect(
+    pub(crate) async fn collect_late(
         &self,
         node: &str,
         session: SessionHandle,
@@ -22,13 +22,13 @@ impl Taking {
         until: Instant,
     ) -> bool {
         let unreachable = self.shard.borrow().shared().forward.unreachable(version);
-        let elsewhere = self.shard.borrow().shared().elsewhere.clone();
+        let elsewhere = self.shard.borrow().shared().cluster.clone();
         // Newer messages are in the queue already. They can be sorted only before the client gets them.
         let rest = async {
             loop {
                 match self.deliver_rest(node, session, &mut after, true, until).await {
                     Err(TransferResult::Unfinished) if Instant::now() < until && elsewhere.hears(node) => {
-                        sleep(GAP).await
+                        sleep(BUSY_RETRY_DELAY).await
                     }
                     result => break result,
                 }
@@ -39,7 +39,7 @@ impl Taking {
             result = rest => result,
             never = catch_up::read_early(&self.shard, session) => never,
         };
-        catch_up::begin(&self.shard, session, unreachable).await;
+        catch_up::begin_catch_up(&self.shard, session, unreachable).await;
         let mut shard = self.shard.borrow_mut();
         shard.counters().add(Metric::TakeoverFailed, u64::from(result.is_err()));
         if result == Err(TransferResult::Unfinished) {
@@ -56,13 +56,13 @@ impl Taking {
     }
 
     /// Asks the previous node again. False if it does not answer. `after` becomes the number of the last message.
-    pub(crate) async fn bring_late(&self, node: &str, session: SessionHandle, after: &mut u64, until: Instant) -> bool {
+    pub(crate) async fn retry_late(&self, node: &str, session: SessionHandle, after: &mut u64, until: Instant) -> bool {
         match self.deliver_rest(node, session, after, true, until).await {
             Ok(()) => {
                 self.shard.borrow_mut().sort_loaded(&self.client_id);
-                self.release(node, None).await;
+                self.release_source(node, None).await;
             }
-            Err(outcome) => return outcome == TransferResult::Gone, // that node no longer has the session
+            Err(outcome) => return outcome == TransferResult::NotFound, // that node no longer has the session
         }
         true
     }
@@ -76,10 +76,10 @@ impl Taking {
         is_drained: bool,
         until: Instant,
     ) -> Result<(), TransferResult> {
-        let mut next = Fetch { is_drained, ..self.first(*after) };
+        let mut next = Fetch { is_drained, ..self.new_fetch(*after) };
         let mut piece = Vec::new();
         loop {
-            let page = self.page(node, next.clone(), until).await?;
+            let page = self.fetch_page(node, next.clone(), until).await?;
             next.is_drained = false;
             let is_last = page.is_last;
             (next.after, next.offset) =
@@ -92,14 +92,14 @@ impl Taking {
     }
 
     /// Lets the previous node delete the session, once everything is stored here.
-    pub(crate) async fn release(&self, node: &str, incoming: Option<store::Coming>) {
+    pub(crate) async fn release_source(&self, node: &str, incoming: Option<store::Coming>) {
         if let Some(store) = &self.store
-            && let Err(error) = settled(&self.shard, store).await
+            && let Err(error) = flush_store(&self.shard, store).await
         {
             return tracing::warn!(%error, client = &*self.client_id, "a transferred session is not stored yet");
         }
         drop(incoming); // before the previous node deletes the session
-        let elsewhere = self.shard.borrow().shared().elsewhere.clone();
+        let elsewhere = self.shard.borrow().shared().cluster.clone();
         let (node, client_id, epoch) = (node.to_owned(), self.client_id.clone(), self.epoch);
         // The client does not wait for this.
         drop(tokio::task::spawn_local(async move { elsewhere.collect(node, client_id, epoch).await }));

@@ -9,14 +9,14 @@ use brokerd_base::registry::Service;
 use tokio::time::{Instant, sleep, timeout_at};
 
 use crate::worker::handle::Handle;
-use crate::worker::parts::client_log::OUT_OF_REACH;
+use crate::worker::parts::client_log::SESSION_UNREACHABLE;
 use crate::worker::parts::takeover::connect_queue::Attempt;
 
 /// How often the first task in the queue checks whether the node serves again.
 const POLL_INTERVAL: Duration = Duration::from_millis(25);
 
 /// Delays a view change until it is dropped.
-pub(crate) struct InProgress {
+pub(crate) struct ConnectPermit {
     shard: Handle,
     began: Instant,
     pub(crate) is_replicated: bool,
@@ -24,14 +24,14 @@ pub(crate) struct InProgress {
     pub(crate) has_failed: bool,
 }
 
-impl Drop for InProgress {
+impl Drop for ConnectPermit {
     fn drop(&mut self) {
         // If the worker is being dropped, its state may be borrowed. Nobody waits then.
         if let Some(mut shard) = self.shard.try_borrow_mut() {
             shard.takeovers_mut().connect_queue().end(if self.has_failed {
                 Attempt::Failed
             } else {
-                Attempt::Took(self.began.elapsed())
+                Attempt::Succeeded(self.began.elapsed())
             });
         }
     }
@@ -40,7 +40,7 @@ impl Drop for InProgress {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum NotAdmitted {
     /// The node has no majority, or is still paused.
-    OutOfReach,
+    NoQuorum,
     /// Earlier clients took all the time.
     Busy,
 }
@@ -48,40 +48,40 @@ pub(crate) enum NotAdmitted {
 impl NotAdmitted {
     pub(crate) const fn cause(self) -> &'static str {
         match self {
-            Self::OutOfReach => OUT_OF_REACH,
+            Self::NoQuorum => SESSION_UNREACHABLE,
             Self::Busy => "it waited behind other clients for `mqtt.connect_timeout`",
         }
     }
 }
 
 /// Waits until this node may begin or take a persistent session.
-pub(crate) async fn admit(shard: &Handle, until: Instant) -> Result<InProgress, NotAdmitted> {
-    let late = |_| Err(if service(shard).is_serving() { NotAdmitted::Busy } else { NotAdmitted::OutOfReach });
-    timeout_at(until, await_turn(shard)).await.unwrap_or_else(late).inspect_err(|refusal| {
+pub(crate) async fn admit(shard: &Handle, until: Instant) -> Result<ConnectPermit, NotAdmitted> {
+    let late = |_| Err(if current_service(shard).is_serving() { NotAdmitted::Busy } else { NotAdmitted::NoQuorum });
+    timeout_at(until, await_permit(shard)).await.unwrap_or_else(late).inspect_err(|refusal| {
         shard.borrow().counters().inc(match refusal {
-            NotAdmitted::OutOfReach => Metric::NoQuorumRefused,
+            NotAdmitted::NoQuorum => Metric::NoQuorumRefused,
             NotAdmitted::Busy => Metric::BusyRefused,
         });
     })
 }
 
-async fn await_turn(shard: &Handle) -> Result<InProgress, NotAdmitted> {
-    let (head, attempt_ended) = shard.look().takeovers_mut().connect_queue().signals();
+async fn await_permit(shard: &Handle) -> Result<ConnectPermit, NotAdmitted> {
+    let (head, attempt_ended) = shard.borrow_no_clock().takeovers_mut().connect_queue().signals();
     let _first = head.lock().await;
     loop {
-        match service(shard) {
-            Service::Refusing => return Err(NotAdmitted::OutOfReach),
+        match current_service(shard) {
+            Service::Refusing => return Err(NotAdmitted::NoQuorum),
             Service::Paused => sleep(POLL_INTERVAL).await,
-            service if shard.look().takeovers_mut().connect_queue().try_begin() => {
+            service if shard.borrow_no_clock().takeovers_mut().connect_queue().try_begin() => {
                 let (began, is_replicated) = (Instant::now(), service.is_replicated());
-                return Ok(InProgress { shard: shard.clone(), began, is_replicated, has_failed: false });
+                return Ok(ConnectPermit { shard: shard.clone(), began, is_replicated, has_failed: false });
             }
             _ => attempt_ended.notified().await,
         }
     }
 }
 
-fn service(shard: &Handle) -> Service {
+fn current_service(shard: &Handle) -> Service {
     let mut shard = shard.borrow_mut();
     shard.begin_turn();
     shard.service()

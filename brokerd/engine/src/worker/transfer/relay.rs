@@ -1,7 +1,7 @@
 //! Forwards messages for sessions that have moved to another node, after the shared store has refused them here. Their
 //! publishers wait meanwhile. Also accepts such messages from other nodes.
 
-use brokerd_base::registry::{Reception, Relayed};
+use brokerd_base::registry::{RelayResult, Relayed};
 use brokerd_base::router::{OnDelivered, Outcome};
 use mqtt::message::SharedMessage;
 use mqtt::session::CopyId;
@@ -30,10 +30,10 @@ pub(crate) async fn rematch(shard: Handle, messages: Vec<SharedMessage>, kept: o
     while is_arriving() {
         tokio::time::sleep(POLL_INTERVAL).await; // the caller has its own deadline
     }
-    let unread = shard.borrow_mut().unread(&messages);
+    let unread = shard.borrow_mut().unseen_queues(&messages);
     for (session, sid) in unread {
         let Some(store) = &store else { return }; // only stored sessions are unread
-        let Ok(known) = identities(store, sid).await else { return };
+        let Ok(known) = queued_ids(store, sid).await else { return };
         let mut shard = shard.borrow_mut();
         // The session has moved on, possibly to a node that was asked before it arrived there. The caller must ask all
         // nodes again.
@@ -41,7 +41,7 @@ pub(crate) async fn rematch(shard: Handle, messages: Vec<SharedMessage>, kept: o
             return;
         }
         if let Some(arrival) = shard.arrivals_mut().get_mut(session) {
-            arrival.note_read(known);
+            arrival.record_queued(known);
         }
     }
     let done = OnDelivered::new(move |outcome| {
@@ -50,7 +50,7 @@ pub(crate) async fn rematch(shard: Handle, messages: Vec<SharedMessage>, kept: o
     shard.borrow_mut().rematch(&messages, done);
 }
 
-pub(super) async fn identities(store: &Store, sid: Sid) -> Result<Vec<CopyId>, StoreError> {
+pub(super) async fn queued_ids(store: &Store, sid: Sid) -> Result<Vec<CopyId>, StoreError> {
     const PAGE: usize = 256;
     const PAGE_BYTES: usize = 1 << 20;
     let (mut known, mut after) = (Vec::new(), 0);
@@ -65,9 +65,9 @@ pub(super) async fn identities(store: &Store, sid: Sid) -> Result<Vec<CopyId>, S
 impl Workers {
     pub(crate) async fn rematch_all(&self, messages: Vec<SharedMessage>) -> bool {
         let mut waits = Vec::new();
-        for mailbox in self.boxes.iter() {
+        for mailbox in self.mailboxes.iter() {
             let (kept, is_kept) = oneshot::channel();
-            mailbox.start(Task::Rematch(messages.clone(), kept));
+            mailbox.spawn(Task::Rematch(messages.clone(), kept));
             waits.push(is_kept);
         }
         let mut is_kept = true;
@@ -77,19 +77,19 @@ impl Workers {
         is_kept
     }
 
-    pub(crate) async fn take_relayed(&self, relayed: Relayed) -> Reception {
-        let worker = self.boxes.worker_of(&relayed.client_id);
+    pub(crate) async fn take_relayed(&self, relayed: Relayed) -> RelayResult {
+        let worker = self.mailboxes.worker_of(&relayed.client_id);
         let (done_tx, done) = oneshot::channel();
         let handle = OnDelivered::new(move |outcome| {
             let _ = done_tx.send(outcome); // a worker that has ended has already answered
         });
-        match self.ask(worker, move |shard| shard.take_relayed(&relayed, handle)).await {
+        match self.call(worker, move |shard| shard.take_relayed(&relayed, handle)).await {
             Some(Some(reception)) => reception,
             Some(None) => match done.await {
-                Ok(Outcome::Done) => Reception::Kept,
-                _ => Reception::NotHere, // the sender tries again, or refuses the message
+                Ok(Outcome::Done) => RelayResult::Kept,
+                _ => RelayResult::NotHere, // the sender tries again, or refuses the message
             },
-            None => Reception::NotHere,
+            None => RelayResult::NotHere,
         }
     }
 }

@@ -18,16 +18,16 @@ use tokio::time::{Instant, sleep};
 use tracing::Instrument;
 
 use crate::worker::handle::Handle;
-use crate::worker::parts::client_log::OUT_OF_REACH;
+use crate::worker::parts::client_log::SESSION_UNREACHABLE;
 use crate::worker::parts::takeover::TransferResult;
-use crate::worker::sessions::entry::Stay;
+use crate::worker::sessions::entry::MoveState;
 use crate::worker::sessions::table::SessionHandle;
 use crate::worker::shard::Shard;
-use crate::worker::transfer::fetch::{GAP, MAX_DURATION, Taking};
-use crate::worker::transfer::resume::in_time;
-use crate::worker::transfer::shared_store::known_everywhere;
+use crate::worker::transfer::fetch::{BUSY_RETRY_DELAY, Fetcher, PAGE_TIMEOUT};
+use crate::worker::transfer::resume::with_timeout;
+use crate::worker::transfer::shared_store::await_routes;
 use crate::worker::transfer::unreplicated;
-use crate::worker::transfer::unreplicated::Search;
+use crate::worker::transfer::unreplicated::SearchResult;
 use crate::worker::workers::Workers;
 
 /// The pause before a node is asked again.
@@ -39,55 +39,55 @@ const MAX_RETRY_DELAY: Duration = Duration::from_millis(200);
 ///
 /// # Errors
 /// The session may exist, but is not here.
-pub(crate) async fn ready(
+pub(crate) async fn prepare(
     shard: &Handle,
     store: &Arc<Store>,
     negotiated: &Negotiated,
     grant: &Grant,
 ) -> Result<Option<Sid>, StoreError> {
-    let taking = Taking::of(shard, &negotiated.client_id, grant.epoch);
+    let taking = Fetcher::new(shard, &negotiated.client_id, grant.epoch);
     if negotiated.clean_start || negotiated.is_assigned {
-        taking.begin(Instant::now() + MAX_DURATION).await?;
+        taking.begin(Instant::now() + PAGE_TIMEOUT).await?;
     } else {
-        taking.transfer(grant.previous.as_deref()).await?;
+        taking.run_replicated(grant.previous.as_deref()).await?;
     }
-    unreplicated::place(shard, Some(store), negotiated, grant).await
+    unreplicated::prepare_store(shard, Some(store), negotiated, grant).await
 }
 
-impl Taking {
+impl Fetcher {
     /// Completes when the session is settled here, or when all members have answered that there is none.
-    pub(crate) async fn transfer(&self, previous: Option<&str>) -> Result<(), StoreError> {
-        let mut until = Instant::now() + MAX_DURATION;
+    pub(crate) async fn run_replicated(&self, previous: Option<&str>) -> Result<(), StoreError> {
+        let mut until = Instant::now() + PAGE_TIMEOUT;
         let _transfer = self.begin(until).await?;
         let mut source =
             previous.filter(|previous| **previous != *self.shard.borrow().shared().node).map(str::to_owned);
-        let mut must_search = previous.is_some() || self.here().is_some_and(|(_, is_departing)| is_departing);
+        let mut must_search = previous.is_some() || self.local_state().is_some_and(|(_, is_departing)| is_departing);
         let is_own = source.is_none();
         while !self.must_abort() && Instant::now() < until {
-            if self.here().is_some_and(|(stay, _)| stay != Stay::Settled) {
-                sleep(GAP).await; // an earlier move or a change of the view has not ended here
+            if self.local_state().is_some_and(|(stay, _)| stay != MoveState::Settled) {
+                sleep(BUSY_RETRY_DELAY).await; // an earlier move or a change of the view has not ended here
             } else if let Some(node) = source.take() {
                 let span = tracing::debug_span!("move", client = &*self.client_id, from = node, epoch = self.epoch.0);
                 match self.move_from(&node, &mut until).instrument(span).await {
-                    TransferResult::Here => must_search = false,
-                    TransferResult::Gone => {}
-                    TransferResult::Late | TransferResult::Unfinished => break,
+                    TransferResult::Arrived => must_search = false,
+                    TransferResult::NotFound => {}
+                    TransferResult::NoResponse | TransferResult::Unfinished => break,
                 }
-            } else if must_search && !(is_own && self.here() == Some((Stay::Settled, false))) {
-                match self.latest_elsewhere().await {
-                    Search::Found(node) => source = Some(node),
-                    Search::Busy(node) => self.await_answer(node, until).await,
-                    Search::Nowhere if self.is_last_claim().await => must_search = false,
-                    Search::Nowhere => sleep(RETRY_DELAY).await,
+            } else if must_search && !(is_own && self.local_state() == Some((MoveState::Settled, false))) {
+                match self.find_latest().await {
+                    SearchResult::Found(node) => source = Some(node),
+                    SearchResult::Busy(node) => self.await_answer(node, until).await,
+                    SearchResult::Nowhere if self.is_last_claim().await => must_search = false,
+                    SearchResult::Nowhere => sleep(RETRY_DELAY).await,
                 }
             } else {
                 let mut shard = self.shard.borrow_mut();
-                shard.keep_departing_session(&self.client_id, TransferResult::Late);
+                shard.keep_departing_session(&self.client_id, TransferResult::NoResponse);
                 if shard.sessions().find(&self.client_id).is_some() || shard.service() != Service::Degraded {
                     return Ok(());
                 }
                 shard.counters().inc(Metric::NoQuorumRefused);
-                return Err(StoreError::Unavailable(OUT_OF_REACH.into()));
+                return Err(StoreError::Unavailable(SESSION_UNREACHABLE.into()));
             }
         }
         self.shard.borrow().counters().inc(Metric::TakeoverFailed);
@@ -97,7 +97,7 @@ impl Taking {
     /// Members answer a search at different times. A later claim may have moved the session to a member that had
     /// already answered, and the notification of that claim may be late.
     async fn is_last_claim(&self) -> bool {
-        let elsewhere = self.shard.borrow().shared().elsewhere.clone();
+        let elsewhere = self.shard.borrow().shared().cluster.clone();
         let Some(last) = elsewhere.last_grant(self.client_id.clone()).await else { return false };
         self.shard.borrow_mut().takeovers_mut().supersede(&self.client_id, last);
         last <= self.epoch
@@ -105,8 +105,8 @@ impl Taking {
 
     /// Waits for the node that has held up a search. Repeating the search meanwhile would keep all members busy.
     async fn await_answer(&self, node: String, until: Instant) {
-        let (elsewhere, began) = (self.shard.borrow().shared().elsewhere.clone(), Instant::now());
-        let head = Fetch { is_head: true, ..self.first(Fetch::NO_MESSAGE) };
+        let (elsewhere, began) = (self.shard.borrow().shared().cluster.clone(), Instant::now());
+        let head = Fetch { is_head: true, ..self.new_fetch(Fetch::NO_MESSAGE) };
         loop {
             sleep((began.elapsed() / 4).clamp(RETRY_DELAY, MAX_RETRY_DELAY)).await;
             if self.must_abort()
@@ -119,41 +119,41 @@ impl Taking {
     }
 
     /// The state of the client's session on this node, and whether another node has claimed it.
-    pub(crate) fn here(&self) -> Option<(Stay, bool)> {
+    pub(crate) fn local_state(&self) -> Option<(MoveState, bool)> {
         let shard = self.shard.borrow();
-        shard.sessions().at(shard.sessions().find(&self.client_id)?).map(|entry| (entry.stay, entry.is_departing))
+        shard.sessions().at(shard.sessions().find(&self.client_id)?).map(|entry| (entry.move_state, entry.is_departing))
     }
 
     async fn move_from(&self, node: &str, until: &mut Instant) -> TransferResult {
-        let building = match self.build(node, until).await {
+        let building = match self.fetch_pages(node, until).await {
             Ok(building) => building,
             Err(outcome) => return outcome,
         };
         let after = building.last_seq();
-        let Some((session, version, incoming)) = building.take_up() else { return TransferResult::Unfinished };
-        let is_complete = self.complete(node, session, (version, after), *until).await.is_some();
+        let Some((session, version, incoming)) = building.activate() else { return TransferResult::Unfinished };
+        let is_complete = self.fetch_rest(node, session, (version, after), *until).await.is_some();
         if !self.shard.borrow_mut().end_fetch(session, is_complete) {
             return TransferResult::Unfinished;
         }
-        let taking = Self::of(&self.shard, &self.client_id, self.epoch);
-        let finish = tokio::task::spawn_local(taking.finish(node.to_owned(), session, incoming).in_current_span());
+        let taking = Self::new(&self.shard, &self.client_id, self.epoch);
+        let finish = tokio::task::spawn_local(taking.finish_move(node.to_owned(), session, incoming).in_current_span());
         match tokio::time::timeout_at(*until, finish).await {
-            Ok(Ok(Some(Deletion::Deleted))) => TransferResult::Here,
+            Ok(Ok(Some(Deletion::Deleted))) => TransferResult::Arrived,
             _ => TransferResult::Unfinished,
         }
     }
 
     /// Fetches what the former node has received since the last page.
-    async fn complete(
+    async fn fetch_rest(
         &self,
         node: &str,
         session: SessionHandle,
         (version, after): (u64, u64),
         until: Instant,
     ) -> Option<()> {
-        let elsewhere = self.shard.borrow().shared().elsewhere.clone();
+        let elsewhere = self.shard.borrow().shared().cluster.clone();
         let barrier = async || (!self.must_abort() && elsewhere.barrier(node.to_owned()).await).then_some(());
-        known_everywhere(&self.shard, version).await.then_some(())?;
+        await_routes(&self.shard, version).await.then_some(())?;
         barrier().await?;
         let mut last = after;
         self.deliver_rest(node, session, &mut last, false, until).await.ok()?;
@@ -165,17 +165,18 @@ impl Taking {
     }
 
     /// Has the former node delete the session. If the view changes first, the comparison of the stores decides.
-    async fn finish(
+    async fn finish_move(
         self,
         node: String,
         session: SessionHandle,
         mut incoming: Option<store::Coming>,
     ) -> Option<Deletion> {
-        let elsewhere = self.shard.borrow().shared().elsewhere.clone();
-        let is_open = || self.shard.borrow().sessions().get(session).is_some_and(|entry| entry.stay == Stay::Complete);
+        let elsewhere = self.shard.borrow().shared().cluster.clone();
+        let is_open =
+            || self.shard.borrow().sessions().get(session).is_some_and(|entry| entry.move_state == MoveState::Complete);
         while is_open() && self.shard.borrow().shared().forward.service().is_serving() {
             let committed = self.shard.borrow_mut().when_committed();
-            if in_time(&self.shard, committed).await.is_ok_and(|committed| committed == Ok(true)) {
+            if with_timeout(&self.shard, committed).await.is_ok_and(|committed| committed == Ok(true)) {
                 incoming.take(); // an export finds the session on one of the nodes
                 if let Some(deletion) = elsewhere.ask_to_delete(node.clone(), self.client_id.clone(), self.epoch).await
                 {
@@ -191,7 +192,7 @@ impl Taking {
             // A pause may also end without a change of the view.
             let again = async move {
                 sleep(RETRY_DELAY).await;
-                Box::pin(self.finish(node, session, incoming)).await
+                Box::pin(self.finish_move(node, session, incoming)).await
             };
             drop(tokio::task::spawn_local(again));
         }
@@ -207,7 +208,7 @@ impl Workers {
             shard.begin_turn();
             shard.service().is_serving().then(|| (shard.delete_moved(&client_id, epoch), shard.when_committed()))
         };
-        let (deletion, committed) = self.ask(worker, delete).await??;
+        let (deletion, committed) = self.call(worker, delete).await??;
         committed.await.ok()?.then_some(deletion)
     }
 }

@@ -11,9 +11,9 @@ use tokio::time::timeout;
 
 use crate::worker::handle::Handle;
 use crate::worker::sessions::table::SessionHandle;
-use crate::worker::shard::restore::Lacks;
+use crate::worker::shard::restore::StoreNeed;
 
-const PAGE: usize = 256;
+const PAGE_SIZE: usize = 256;
 const PAGE_BYTES: usize = 1 << 20;
 
 /// Prepares the store for a CONNECT. Returns the number for a new stored session, if one is needed. The caller must use
@@ -21,14 +21,14 @@ const PAGE_BYTES: usize = 1 << 20;
 ///
 /// # Errors
 /// The store does not respond.
-pub(crate) async fn ready(
+pub(crate) async fn prepare(
     shard: &Handle,
     store: &Arc<Store>,
     negotiated: &Negotiated,
     epoch: Epoch,
 ) -> Result<Option<Sid>, StoreError> {
     let needs_place = load_all(shard, store, negotiated).await?;
-    if needs_place { claim(shard, store, &negotiated.client_id, epoch).await.map(Some) } else { Ok(None) }
+    if needs_place { reserve_sid(shard, store, &negotiated.client_id, epoch).await.map(Some) } else { Ok(None) }
 }
 
 /// Reads committed messages. Recent ones may still wait for other workers and not be in the store's queue yet, so these
@@ -49,8 +49,8 @@ async fn load_page(
         let _ = submitted.await; // cannot fail while this task runs
     }
     store.flush().await?;
-    let page = store.fetch(sid, first.saturating_sub(1), PAGE, PAGE_BYTES).await?;
-    Ok(shard.borrow_mut().load(session, first..=last, page))
+    let page = store.fetch(sid, first.saturating_sub(1), PAGE_SIZE, PAGE_BYTES).await?;
+    Ok(shard.borrow_mut().load_bodies(session, first..=last, page))
 }
 
 /// Loads the messages of a session that is about to get a connection. Returns whether the client needs a new session in
@@ -61,13 +61,13 @@ async fn load_page(
 pub(crate) async fn load_all(shard: &Handle, store: &Store, negotiated: &Negotiated) -> Result<bool, StoreError> {
     let mut after = 0;
     loop {
-        let lacks = shard.borrow_mut().lacks(negotiated, after);
+        let lacks = shard.borrow_mut().store_need(negotiated, after);
         match lacks {
-            Lacks::Nothing if after > 0 => after = 0, // a short connection may have unloaded earlier messages
-            Lacks::Nothing => return Ok(false),
-            Lacks::Place => return Ok(true),
-            Lacks::Bodies { session, sid, first } => {
-                after = in_time(shard, load_page(shard, store, session, sid, first)).await??;
+            StoreNeed::Nothing if after > 0 => after = 0, // a short connection may have unloaded earlier messages
+            StoreNeed::Nothing => return Ok(false),
+            StoreNeed::NewSid => return Ok(true),
+            StoreNeed::Bodies { session, sid, first } => {
+                after = with_timeout(shard, load_page(shard, store, session, sid, first)).await??;
             }
         }
     }
@@ -88,15 +88,15 @@ pub(crate) async fn load_members(shard: Handle, members: Vec<SessionHandle>) {
             }
             let is_unsettled = shard.sessions().get(session).is_some_and(|entry| shard.takeovers().is_unsettled(entry));
             let last = loaded.ok().filter(|_| !is_unsettled);
-            shard.note_offline_member(session.slot, last.is_none());
+            shard.track_offline_member(session.slot, last.is_none());
             let Some(last) = last else { break };
             after = last;
-            shard.unload(session.slot);
+            shard.unload_bodies(session.slot);
         }
     }
 }
 
-pub(crate) async fn claim(
+pub(crate) async fn reserve_sid(
     shard: &Handle,
     store: &Arc<Store>,
     client_id: &Arc<str>,
@@ -107,7 +107,7 @@ pub(crate) async fn claim(
         Claim { client_id: (&**client_id).into(), epoch: epoch.0, node: (&*node).into(), is_clean: true, held: None };
     let store = store.clone();
     let mut claiming = Box::pin(async move { store.claim(claim).await });
-    let late = match in_time(shard, &mut claiming).await {
+    let late = match with_timeout(shard, &mut claiming).await {
         Ok(claimed) => return Ok(claimed?.sid),
         Err(late) => late,
     };
@@ -125,7 +125,7 @@ pub(crate) async fn claim(
 ///
 /// # Errors
 /// The answer did not arrive in time.
-pub(crate) async fn in_time<T>(shard: &Handle, answer: impl Future<Output = T>) -> Result<T, StoreError> {
+pub(crate) async fn with_timeout<T>(shard: &Handle, answer: impl Future<Output = T>) -> Result<T, StoreError> {
     let patience = shard.borrow().shared().settings.connect_timeout;
     timeout(patience, answer).await.map_err(|_| {
         shard.borrow().counters().inc(Metric::StoreLate);

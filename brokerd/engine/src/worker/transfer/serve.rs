@@ -11,29 +11,29 @@ use tokio::sync::oneshot;
 use crate::worker::handle::Handle;
 use crate::worker::journal::records;
 use crate::worker::mailbox::command::Task;
-use crate::worker::shard::departure::{Draft, PAGE_BYTES, PAGE_MESSAGES};
+use crate::worker::shard::departure::{DraftPage, PAGE_BYTES, PAGE_MESSAGES};
 use crate::worker::transfer::resume;
 use crate::worker::workers::Workers;
 
-pub(crate) async fn hand_over(shard: Handle, fetch: Fetch, answer: oneshot::Sender<Fetched>) {
-    let draft = shard.borrow_mut().draft(&fetch);
+pub(crate) async fn serve_page(shard: Handle, fetch: Fetch, answer: oneshot::Sender<Fetched>) {
+    let draft = shard.borrow_mut().draft_page(&fetch);
     let fetched = match draft {
-        Ok(draft) if draft.needs_commit && !is_committed(&shard).await => Fetched::Busy,
+        Ok(draft) if draft.needs_commit && !await_commit(&shard).await => Fetched::Busy,
         // For a head request, the offset refers to the record, so messages start at 0.
-        Ok(draft) => fill(&shard, draft, if fetch.is_head { 0 } else { fetch.offset }).await,
+        Ok(draft) => fill_page(&shard, draft, if fetch.is_head { 0 } else { fetch.offset }).await,
         Err(fetched) => fetched,
     };
     let _ = answer.send(fetched); // the caller may have given up
 }
 
 /// Like [`serve_page`], for a batch. All pages share one wait for the store.
-pub(crate) async fn pages(shard: Handle, fetches: Vec<Fetch>) -> Vec<Fetched> {
-    let drafts: Vec<_> = fetches.iter().map(|fetch| shard.borrow_mut().draft(fetch)).collect();
+pub(crate) async fn serve_pages(shard: Handle, fetches: Vec<Fetch>) -> Vec<Fetched> {
+    let drafts: Vec<_> = fetches.iter().map(|fetch| shard.borrow_mut().draft_page(fetch)).collect();
     let has_messages = drafts.iter().flatten().any(|draft| !draft.messages.is_empty());
     let store = shard.borrow().shared().store.clone();
     if has_messages
         && let Some(store) = store
-        && settled(&shard, &store).await.is_err()
+        && flush_store(&shard, &store).await.is_err()
     {
         return Vec::new();
     }
@@ -42,7 +42,7 @@ pub(crate) async fn pages(shard: Handle, fetches: Vec<Fetch>) -> Vec<Fetched> {
         pages.push(match draft {
             Ok(mut draft) if !draft.needs_commit => {
                 (draft.page.marks, draft.is_stored) = (Vec::new(), true);
-                fill(&shard, draft, 0).await
+                fill_page(&shard, draft, 0).await
             }
             Ok(_) => Fetched::Busy,
             Err(fetched) => fetched,
@@ -51,17 +51,17 @@ pub(crate) async fn pages(shard: Handle, fetches: Vec<Fetch>) -> Vec<Fetched> {
     pages
 }
 
-pub(crate) async fn is_committed(shard: &Handle) -> bool {
+pub(crate) async fn await_commit(shard: &Handle) -> bool {
     let committed = shard.borrow_mut().when_committed();
-    resume::in_time(shard, committed).await.is_ok_and(|committed| committed == Ok(true))
+    resume::with_timeout(shard, committed).await.is_ok_and(|committed| committed == Ok(true))
 }
 
-async fn fill(shard: &Handle, mut draft: Draft, offset: usize) -> Fetched {
+async fn fill_page(shard: &Handle, mut draft: DraftPage, offset: usize) -> Fetched {
     if let Err(error) = read_bodies(shard, &mut draft).await {
         tracing::warn!(%error, "cannot read a session that is to be transferred");
         return Fetched::Busy; // the other node asks again until its deadline
     }
-    let Draft { mut page, messages, has_more, clock, .. } = draft;
+    let DraftPage { mut page, messages, has_more, clock, .. } = draft;
     let (mut room, mut is_cut, mut lost) = (PAGE_BYTES - page.record.len(), false, 0);
     for (message, body) in messages {
         let (packet_id, is_released) = match message.stage {
@@ -69,7 +69,8 @@ async fn fill(shard: &Handle, mut draft: Draft, offset: usize) -> Fetched {
             Stage::Sent(id) => (id.get(), false),
             Stage::Released(id) => (id.get(), true),
         };
-        let entry = body.map(|delivery| records::encode_entry(&records::entry(delivery, || clock))).unwrap_or_default();
+        let entry =
+            body.map(|delivery| records::encode_entry(&records::to_entry(delivery, || clock))).unwrap_or_default();
         if entry.is_empty() && !is_released {
             lost += 1;
             page.up_to = message.seq;
@@ -90,19 +91,19 @@ async fn fill(shard: &Handle, mut draft: Draft, offset: usize) -> Fetched {
 }
 
 /// Reads missing message bodies from the store. Bodies that the store lacks were damaged.
-async fn read_bodies(shard: &Handle, draft: &mut Draft) -> Result<(), StoreError> {
+async fn read_bodies(shard: &Handle, draft: &mut DraftPage) -> Result<(), StoreError> {
     let lacks = |(message, body): &&Moving| body.is_none() && !matches!(message.stage, Stage::Released(_));
     let Some(first) = draft.messages.iter().find(lacks).map(|(message, _)| message.seq) else { return Ok(()) };
     let store = shard.borrow().shared().store.clone();
     let (Some(store), Some(sid)) = (store, draft.sid) else { return Ok(()) };
     if !draft.is_stored {
-        settled(shard, &store).await?;
+        flush_store(shard, &store).await?;
     }
     let read = store.fetch(sid, first - 1, PAGE_MESSAGES, PAGE_BYTES).await?;
     let last = read.last().map(|stored| stored.seq);
     let clock = draft.clock;
     let mut bodies: HashMap<u64, Delivery> =
-        read.into_iter().map(|stored| (stored.seq, records::delivery(stored, clock))).collect();
+        read.into_iter().map(|stored| (stored.seq, records::to_delivery(stored, clock))).collect();
     for (message, body) in &mut draft.messages {
         if body.is_none() {
             *body = bodies.remove(&message.seq);
@@ -118,7 +119,7 @@ async fn read_bodies(shard: &Handle, draft: &mut Draft) -> Result<(), StoreError
 }
 
 /// Waits until the store has committed all current changes of this worker.
-pub(crate) async fn settled(shard: &Handle, store: &Store) -> Result<(), StoreError> {
+pub(crate) async fn flush_store(shard: &Handle, store: &Store) -> Result<(), StoreError> {
     let submitted = {
         let mut shard = shard.borrow_mut();
         shard.submit();
@@ -131,10 +132,10 @@ pub(crate) async fn settled(shard: &Handle, store: &Store) -> Result<(), StoreEr
 }
 
 impl Workers {
-    pub(crate) async fn page_of(&self, fetch: Fetch) -> Fetched {
-        let worker = self.boxes.worker_of(&fetch.client_id);
+    pub(crate) async fn fetch_page(&self, fetch: Fetch) -> Fetched {
+        let worker = self.mailboxes.worker_of(&fetch.client_id);
         let (answer, page) = oneshot::channel();
-        self.boxes.of(worker).start(Task::Fetch(Box::new(fetch), answer));
+        self.mailboxes.get(worker).spawn(Task::Fetch(Box::new(fetch), answer));
         page.await.unwrap_or(Fetched::NotHere) // a worker that has ended has no sessions
     }
 }

@@ -16,14 +16,14 @@ use tokio::time::timeout;
 use crate::worker::handle::Handle;
 use crate::worker::journal::records;
 use crate::worker::mailbox::command::Task;
-use crate::worker::parts::takeover::claims::{By, holder_of};
+use crate::worker::parts::takeover::claims::{ClaimKind, holder_of};
 use crate::worker::shard::shared_store::ClaimStep;
-use crate::worker::transfer::claiming::Claiming;
+use crate::worker::transfer::claiming::ActiveClaim;
 use crate::worker::transfer::resume;
 use crate::worker::workers::Workers;
 
 /// How often to request a higher epoch from the registrar if the store has a newer one.
-const ATTEMPTS: usize = 4;
+const MAX_ATTEMPTS: usize = 4;
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// Prepares the store for a CONNECT. Returns the number for a new stored session, if one is needed. A session on
@@ -31,13 +31,13 @@ const POLL_INTERVAL: Duration = Duration::from_millis(20);
 ///
 /// # Errors
 /// The store does not respond, or a later CONNECT takes the session.
-pub(crate) async fn ready(
+pub(crate) async fn prepare(
     shard: &Handle,
     store: &Arc<Store>,
     negotiated: &Negotiated,
     claim: Claim,
     grant: &mut Grant,
-    claiming: &mut Claiming,
+    claiming: &mut ActiveClaim,
 ) -> Result<Option<Sid>, StoreError> {
     let is_kept = negotiated.session_expiry > 0;
     // A request would wait behind earlier ones that the store has not processed, so do not make one.
@@ -45,8 +45,8 @@ pub(crate) async fn ready(
         let is_served = negotiated.clean_start && !is_kept;
         return if is_served { Ok(None) } else { Err(StoreError::Unavailable(reason)) };
     }
-    claiming.take_turn(grant.epoch).await?;
-    let claimed = match take(shard, store, negotiated, claim, grant).await {
+    claiming.begin_transfer(grant.epoch).await?;
+    let claimed = match claim_in_store(shard, store, negotiated, claim, grant).await {
         Ok(Some(claimed)) => claimed,
         Ok(None) => return Ok(None),
         // Nothing of this session is stored, so the client may connect without the store.
@@ -58,18 +58,18 @@ pub(crate) async fn ready(
     };
     let sid = claimed.sid;
     if claimed.record.is_none() {
-        shard.borrow_mut().begins_anew(&negotiated.client_id, sid);
+        shard.borrow_mut().reset_stored_copy(&negotiated.client_id, sid);
         if !is_kept {
-            shard.borrow_mut().note(Op::DropSession { sid, epoch: grant.epoch.0 });
+            shard.borrow_mut().push_op(Op::DropSession { sid, epoch: grant.epoch.0 });
         }
         return Ok(is_kept.then_some(sid));
     }
     // A copy that departed during the claim may have stored messages since. `claimed` would reuse their numbers.
     let check_latest = || shard.borrow().check_latest(&negotiated.client_id, grant.epoch);
     check_latest()?;
-    let came = shard.borrow_mut().take_in(&negotiated.client_id, claimed, grant.epoch, true);
+    let came = shard.borrow_mut().restore_claimed(&negotiated.client_id, claimed, grant.epoch, true);
     if let Some((session, version)) = came {
-        let mut collecting = std::pin::pin!(collect(shard, &negotiated.client_id, grant, version));
+        let mut collecting = std::pin::pin!(collect_late(shard, &negotiated.client_id, grant, version));
         while timeout(POLL_INTERVAL, &mut collecting).await.is_err() {
             check_latest()?; // the messages go to the later CONNECT now, which may be waiting for this one
         }
@@ -84,9 +84,9 @@ pub(crate) async fn ready(
 
 /// Completes when all nodes route to this one, and every former owner has passed on its messages. The registrar names only the last
 /// claimant, which may never have had the session. So all nodes are asked.
-async fn collect(shard: &Handle, client_id: &Arc<str>, grant: &Grant, version: u64) {
-    known_everywhere(shard, version).await;
-    let (elsewhere, mut answers) = (shard.borrow().shared().elsewhere.clone(), JoinSet::new());
+async fn collect_late(shard: &Handle, client_id: &Arc<str>, grant: &Grant, version: u64) {
+    await_routes(shard, version).await;
+    let (elsewhere, mut answers) = (shard.borrow().shared().cluster.clone(), JoinSet::new());
     for node in grant.previous.iter().flat_map(|_| elsewhere.others()) {
         let (elsewhere, client_id, epoch) = (elsewhere.clone(), client_id.clone(), grant.epoch);
         answers.spawn_local(brokerd_base::boxed(async move { elsewhere.collect(node, client_id, epoch).await }));
@@ -95,7 +95,7 @@ async fn collect(shard: &Handle, client_id: &Arc<str>, grant: &Grant, version: u
 }
 
 /// Claims the session in the store. Returns `None` if another CONNECT of the client came first.
-async fn take(
+async fn claim_in_store(
     shard: &Handle,
     store: &Store,
     negotiated: &Negotiated,
@@ -104,11 +104,11 @@ async fn take(
 ) -> Result<Option<Claimed>, StoreError> {
     let mut is_clean = negotiated.clean_start;
     let mut fenced = StoreError::Full;
-    for _ in 0..ATTEMPTS {
+    for _ in 0..MAX_ATTEMPTS {
         shard.borrow().check_latest(&negotiated.client_id, grant.epoch)?;
         let (step, submitted) = {
             let mut shard = shard.borrow_mut();
-            let step = shard.begin_taking(negotiated, grant.epoch, is_clean);
+            let step = shard.begin_store_claim(negotiated, grant.epoch, is_clean);
             let ClaimStep::Claim(step) = step else { return Ok(None) };
             (step, shard.when_submitted())
         };
@@ -125,10 +125,10 @@ async fn take(
             }
             Err(StoreError::Fenced { stored }) => {
                 fenced = StoreError::Fenced { stored };
-                shard.borrow_mut().was_elsewhere(&negotiated.client_id, grant.epoch);
+                shard.borrow_mut().drop_fenced_copy(&negotiated.client_id, grant.epoch);
                 shard.borrow().check_latest(&negotiated.client_id, grant.epoch)?;
                 claim.known = claim.known.max(Epoch(stored));
-                let elsewhere = shard.borrow().shared().elsewhere.clone();
+                let elsewhere = shard.borrow().shared().cluster.clone();
                 let again = elsewhere.claim(claim.clone()).await.map_err(|_| fenced.clone())?;
                 let previous = again.previous.or_else(|| grant.previous.take());
                 *grant = Grant { epoch: again.epoch, previous };
@@ -145,7 +145,7 @@ fn has_ended(record: &store::SessionRecord) -> bool {
 
 /// Waits until every peer routes to this node or sends it everything, or until `cluster.subscribe_timeout`.
 /// Returns false if a peer may not know the routes.
-pub(crate) async fn known_everywhere(shard: &Handle, version: u64) -> bool {
+pub(crate) async fn await_routes(shard: &Handle, version: u64) -> bool {
     let Some(known) = shard.borrow_mut().when_routes_known(version) else { return true };
     known.await == Ok(Outcome::Done)
 }
@@ -156,23 +156,23 @@ pub(crate) async fn known_everywhere(shard: &Handle, version: u64) -> bool {
 pub(crate) async fn adopt(shard: Handle, head: SessionHead, done: oneshot::Sender<bool>) {
     let store = shard.borrow().shared().store.clone();
     let is_settled = match store {
-        Some(store) => is_adopted(&shard, &store, &head).await,
+        Some(store) => try_adopt(&shard, &store, &head).await,
         None => true,
     };
     let _ = done.send(is_settled); // the caller may have stopped
 }
 
-async fn is_adopted(shard: &Handle, store: &Store, head: &SessionHead) -> bool {
+async fn try_adopt(shard: &Handle, store: &Store, head: &SessionHead) -> bool {
     let client_id: Arc<str> = (*head.client_id).into();
     let Some(record) = &head.record else { return true };
     let is_over = has_ended(record) && record.will.is_none();
     if is_over || !shard.borrow().lacks_session(&client_id) {
         return true;
     }
-    match still(store, head).await {
-        Still::Orphan => {}
-        Still::Changed => return false,
-        Still::Elsewhere => return true,
+    match orphan_state(store, head).await {
+        OrphanState::Orphan => {}
+        OrphanState::Changed => return false,
+        OrphanState::Taken => return true,
     }
     let claim = Claim {
         client_id: client_id.clone(),
@@ -183,7 +183,7 @@ async fn is_adopted(shard: &Handle, store: &Store, head: &SessionHead) -> bool {
         session_expiry: record.expiry,
         known: Epoch(head.epoch),
     };
-    let (claiming, granted) = Claiming::ask(shard, claim, By::Adoption).await;
+    let (claiming, granted) = ActiveClaim::request(shard, claim, ClaimKind::Adoption).await;
     let granted = granted.ok().map(|grant| grant.epoch);
     let is_settled = match granted {
         Some(epoch) => take_orphan(shard, store, &client_id, epoch, Epoch(head.epoch)).await,
@@ -191,27 +191,27 @@ async fn is_adopted(shard: &Handle, store: &Store, head: &SessionHead) -> bool {
     };
     if let Err(loss) = claiming.end(granted) {
         // Its client connected to another node, before this node had a session that could be released.
-        shard.borrow_mut().superseded(&client_id, loss, oneshot::channel().0);
+        shard.borrow_mut().handle_superseded(&client_id, loss, oneshot::channel().0);
     }
     is_settled
 }
 
-enum Still {
+enum OrphanState {
     Orphan,
     /// Its node is returning, or the store does not respond.
     Changed,
     /// Another node owns the session, or it has ended.
-    Elsewhere,
+    Taken,
 }
 
-async fn still(store: &Store, head: &SessionHead) -> Still {
+async fn orphan_state(store: &Store, head: &SessionHead) -> OrphanState {
     let Ok(page) = store.scan_sessions(head.sid.0.checked_sub(1).map(Sid), 1, false).await else {
-        return Still::Changed;
+        return OrphanState::Changed;
     };
     match page.items.into_iter().next().filter(|now| now.sid == head.sid && now.node == head.node) {
-        Some(now) if now.epoch == head.epoch => Still::Orphan,
-        Some(_) => Still::Changed,
-        None => Still::Elsewhere,
+        Some(now) if now.epoch == head.epoch => OrphanState::Orphan,
+        Some(_) => OrphanState::Changed,
+        None => OrphanState::Taken,
     }
 }
 
@@ -236,7 +236,7 @@ async fn take_orphan(shard: &Handle, store: &Store, client_id: &Arc<str>, epoch:
     };
     let came = shard.borrow_mut().adopt_claimed(client_id, claimed, epoch, before);
     if let Some((_, version)) = came {
-        known_everywhere(shard, version).await;
+        await_routes(shard, version).await;
     }
     true
 }
@@ -247,7 +247,7 @@ impl Workers {
     pub async fn adopt(&self, head: SessionHead) -> bool {
         let worker = self.worker_of(&head.client_id);
         let (done, is_done) = oneshot::channel();
-        self.boxes.of(worker).start(Task::Adopt(Box::new(head), done));
+        self.mailboxes.get(worker).spawn(Task::Adopt(Box::new(head), done));
         is_done.await.unwrap_or(false) // a worker that has ended takes over nothing
     }
 }

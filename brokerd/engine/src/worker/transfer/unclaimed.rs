@@ -6,49 +6,49 @@ use tokio::task::JoinSet;
 
 use crate::worker::handle::Handle;
 use crate::worker::mailbox::command::Command;
-use crate::worker::parts::takeover::claims::By;
+use crate::worker::parts::takeover::claims::ClaimKind;
 use crate::worker::sessions::table::SessionHandle;
 use crate::worker::shard::departure::DEPARTURE_TIMEOUT;
-use crate::worker::transfer::claiming::Claiming;
+use crate::worker::transfer::claiming::ActiveClaim;
 
 /// The maximum number of sessions that a worker resolves at a time.
-const AT_A_TIME: usize = 32;
+const MAX_CONCURRENT: usize = 32;
 
-pub(crate) async fn settle_all(shard: Handle) {
+pub(crate) async fn resolve_all(shard: Handle) {
     let mut settling = JoinSet::new();
     loop {
-        while settling.len() < AT_A_TIME
+        while settling.len() < MAX_CONCURRENT
             && let Some(session) = shard.borrow_mut().takeovers_mut().pop_unclaimed()
         {
-            settling.spawn_local(settle(shard.clone(), session));
+            settling.spawn_local(resolve(shard.clone(), session));
         }
         if settling.join_next().await.is_none() {
-            shard.borrow_mut().takeovers_mut().end_settling();
+            shard.borrow_mut().takeovers_mut().end_resolving();
             return;
         }
     }
 }
 
-async fn settle(shard: Handle, session: SessionHandle) {
-    let Some(claim) = shard.borrow_mut().claim_back(session) else { return };
-    let elsewhere = shard.borrow().shared().elsewhere.clone();
+async fn resolve(shard: Handle, session: SessionHandle) {
+    let Some(claim) = shard.borrow_mut().claim_for_departing(session) else { return };
+    let elsewhere = shard.borrow().shared().cluster.clone();
     let is_settled = match elsewhere.is_outdated(&claim.client_id, claim.known).await {
         // The client has reconnected here meanwhile, so the later session may be this one.
         Some(true) if shard.borrow().sessions().get(session).is_some_and(|entry| entry.epoch != claim.known) => false,
         Some(true) => {
-            shard.borrow_mut().abandon(session);
+            shard.borrow_mut().drop_unclaimed(session);
             true
         }
         Some(false) => take_back(&shard, session, claim).await,
         None => false,
     };
     if !is_settled {
-        shard.borrow().later(DEPARTURE_TIMEOUT, Command::CheckDeparture(session));
+        shard.borrow().schedule(DEPARTURE_TIMEOUT, Command::CheckDeparture(session));
     }
 }
 
 async fn take_back(shard: &Handle, session: SessionHandle, claim: Claim) -> bool {
-    let (claiming, granted) = Claiming::ask(shard, claim, By::Adoption).await;
+    let (claiming, granted) = ActiveClaim::request(shard, claim, ClaimKind::Adoption).await;
     let epoch = granted.ok().map(|grant| grant.epoch);
     let ended = claiming.end(epoch);
     let (Some(epoch), Ok(())) = (epoch, ended) else { return false }; // another node claims it again

@@ -11,16 +11,16 @@ use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep};
 
 use crate::worker::handle::Handle;
-use crate::worker::parts::takeover::{TransferResult, Unfinished};
+use crate::worker::parts::takeover::{TransferResult, UnfinishedMove};
 use crate::worker::shard::Shard;
-use crate::worker::transfer::fetch::{GAP, MAX_DURATION, Taking};
+use crate::worker::transfer::fetch::{BUSY_RETRY_DELAY, Fetcher, PAGE_TIMEOUT};
 use crate::worker::transfer::resume;
 
 /// How often all nodes are asked, if the node that had the session does not deliver it.
 const MAX_SEARCHES: u8 = 3;
 
 /// The result of asking all nodes for a session.
-pub(crate) enum Search {
+pub(crate) enum SearchResult {
     Found(String),
     Nowhere,
     /// The named node is still receiving the session, or is too busy to answer.
@@ -31,24 +31,24 @@ pub(crate) enum Search {
 ///
 /// # Errors
 /// The store does not respond, or a part of the session is still on another node.
-pub(crate) async fn ready(
+pub(crate) async fn prepare(
     shard: &Handle,
     store: Option<&Arc<Store>>,
     negotiated: &Negotiated,
     grant: &Grant,
 ) -> Result<Option<Sid>, StoreError> {
     if !negotiated.clean_start && !negotiated.is_assigned {
-        let taking = Taking::of(shard, &negotiated.client_id, grant.epoch);
-        taking.run(grant.previous.as_deref()).await?;
-        if shard.borrow().lacks_late(&negotiated.client_id) {
+        let taking = Fetcher::new(shard, &negotiated.client_id, grant.epoch);
+        taking.run_unreplicated(grant.previous.as_deref()).await?;
+        if shard.borrow().awaits_late_messages(&negotiated.client_id) {
             return Err(StoreError::Unavailable("earlier messages of the session are still on another node".into()));
         }
     }
-    place(shard, store, negotiated, grant).await
+    prepare_store(shard, store, negotiated, grant).await
 }
 
 /// Prepares the store for a session that is on this node, or is new.
-pub(crate) async fn place(
+pub(crate) async fn prepare_store(
     shard: &Handle,
     store: Option<&Arc<Store>>,
     negotiated: &Negotiated,
@@ -56,7 +56,7 @@ pub(crate) async fn place(
 ) -> Result<Option<Sid>, StoreError> {
     match store {
         Some(store) => {
-            let place = resume::ready(shard, store, negotiated, grant.epoch).await?;
+            let place = resume::prepare(shard, store, negotiated, grant.epoch).await?;
             // Messages that came late could not be sorted while the bodies of others were only in the store.
             let has_arrived = |it: &Shard| {
                 it.sessions()
@@ -74,28 +74,28 @@ pub(crate) async fn place(
 }
 
 /// Registers a transfer, and ends its registration when dropped.
-pub(crate) struct Transfer(Handle, Arc<str>, Epoch);
+pub(crate) struct TransferGuard(Handle, Arc<str>, Epoch);
 
-impl Transfer {
+impl TransferGuard {
     pub(crate) fn register(shard: &Handle, client_id: &Arc<str>, epoch: Epoch) -> Self {
-        shard.borrow_mut().takeovers_mut().begin(client_id, epoch);
+        shard.borrow_mut().takeovers_mut().begin_transfer(client_id, epoch);
         Self(shard.clone(), client_id.clone(), epoch)
     }
 }
 
-impl Drop for Transfer {
+impl Drop for TransferGuard {
     fn drop(&mut self) {
         // If the worker is being dropped, its state may be borrowed. Nobody needs the registration then.
         if let Some(mut shard) = self.0.try_borrow_mut() {
-            shard.takeovers_mut().end(&self.1, self.2);
+            shard.takeovers_mut().end_transfer(&self.1, self.2);
         }
     }
 }
 
-impl Taking {
+impl Fetcher {
     /// Registers this transfer, and waits for those of earlier CONNECTs.
-    pub(crate) async fn begin(&self, until: Instant) -> Result<Transfer, StoreError> {
-        let transfer = Transfer::register(&self.shard, &self.client_id, self.epoch);
+    pub(crate) async fn begin(&self, until: Instant) -> Result<TransferGuard, StoreError> {
+        let transfer = TransferGuard::register(&self.shard, &self.client_id, self.epoch);
         self.wait_for_earlier(until).await.map(|()| transfer)
     }
 
@@ -103,8 +103,8 @@ impl Taking {
     ///
     /// # Errors
     /// The session exists on another node, and is not here yet. The client must not get an empty one.
-    pub(crate) async fn run(&self, previous: Option<&str>) -> Result<(), StoreError> {
-        let until = Instant::now() + MAX_DURATION;
+    pub(crate) async fn run_unreplicated(&self, previous: Option<&str>) -> Result<(), StoreError> {
+        let until = Instant::now() + PAGE_TIMEOUT;
         let _transfer = self.begin(until).await?;
         let unfinished = self.shard.borrow_mut().takeovers_mut().take_unfinished(&self.client_id);
         let previous = previous.or(unfinished.as_ref().map(|unfinished| &*unfinished.node));
@@ -117,14 +117,14 @@ impl Taking {
         );
         let own = self.shard.borrow().shared().node.clone();
         let source = previous.filter(|previous| **previous != *own);
-        let outcome = match (source, self.here()) {
-            (Some(source), _) => self.bring(source, until).await,
+        let outcome = match (source, self.local_state()) {
+            (Some(source), _) => self.fetch_from(source, until).await,
             (None, Some((_, false))) => return Ok(()),
             (None, None) if previous.is_none() => return Ok(()),
-            (None, _) => TransferResult::Gone,
+            (None, _) => TransferResult::NotFound,
         };
-        let is_fetched = self.shard.borrow().takeovers().last_taker(&self.client_id).is_some();
-        if outcome == TransferResult::Here || !is_fetched && self.keep_own(outcome) {
+        let is_fetched = self.shard.borrow().takeovers().last_fetcher(&self.client_id).is_some();
+        if outcome == TransferResult::Arrived || !is_fetched && self.keep_local(outcome) {
             return Ok(());
         }
         let found = self.search(until).await;
@@ -132,17 +132,17 @@ impl Taking {
             return Err(StoreError::Unavailable("a later CONNECT takes the session".into()));
         }
         // If the registrar names no other node, the node that fetched the local copy has failed.
-        if found.is_none() && self.keep_own(if source.is_some() { outcome } else { TransferResult::Late }) {
+        if found.is_none() && self.keep_local(if source.is_some() { outcome } else { TransferResult::NoResponse }) {
             return Ok(());
         }
-        self.conclude(found.unwrap_or(outcome), Unfinished { node: source.unwrap_or(&own).to_owned(), since })
+        self.conclude(found.unwrap_or(outcome), UnfinishedMove { node: source.unwrap_or(&own).to_owned(), since })
     }
 
-    fn conclude(&self, outcome: TransferResult, transfer: Unfinished) -> Result<(), StoreError> {
+    fn conclude(&self, outcome: TransferResult, transfer: UnfinishedMove) -> Result<(), StoreError> {
         match outcome {
-            TransferResult::Here => {}
-            TransferResult::Gone => self.shard.borrow_mut().drop_copy(&self.client_id),
-            TransferResult::Late | TransferResult::Unfinished => {
+            TransferResult::Arrived => {}
+            TransferResult::NotFound => self.shard.borrow_mut().drop_departing(&self.client_id),
+            TransferResult::NoResponse | TransferResult::Unfinished => {
                 self.shard.borrow().counters().inc(Metric::TakeoverFailed);
                 tracing::warn!(
                     client = &*self.client_id,
@@ -154,12 +154,12 @@ impl Taking {
         if outcome != TransferResult::Unfinished {
             return Ok(());
         }
-        self.shard.borrow_mut().takeovers_mut().note_unfinished(&self.client_id, transfer);
+        self.shard.borrow_mut().takeovers_mut().record_unfinished(&self.client_id, transfer);
         Err(StoreError::Unavailable("the session is still on another node".into()))
     }
 
     /// Keeps a session that was about to leave this node.
-    fn keep_own(&self, outcome: TransferResult) -> bool {
+    fn keep_local(&self, outcome: TransferResult) -> bool {
         self.shard.borrow_mut().keep_under_epoch(&self.client_id, outcome, self.epoch)
     }
 
@@ -169,7 +169,7 @@ impl Taking {
         let has_earlier = || self.shard.borrow().takeovers().has_earlier(&self.client_id, self.epoch);
         let is_claiming = || self.shard.borrow().takeovers().is_claiming(&self.client_id, last);
         while Instant::now() < until && (is_claiming() || has_earlier()) {
-            sleep(GAP).await;
+            sleep(BUSY_RETRY_DELAY).await;
         }
         if has_earlier() {
             return Err(StoreError::Unavailable("the session is still arriving from another node".into()));
@@ -182,27 +182,27 @@ impl Taking {
     async fn search(&self, until: Instant) -> Option<TransferResult> {
         let mut searches = 1..MAX_SEARCHES;
         while !self.is_superseded() {
-            match self.latest_elsewhere().await {
-                Search::Found(node) if !self.is_superseded() => match self.bring(&node, until).await {
+            match self.find_latest().await {
+                SearchResult::Found(node) if !self.is_superseded() => match self.fetch_from(&node, until).await {
                     // The session has moved since the search, or its node has returned or failed.
-                    TransferResult::Gone | TransferResult::Late => _ = searches.next()?,
+                    TransferResult::NotFound | TransferResult::NoResponse => _ = searches.next()?,
                     found => return Some(found),
                 },
-                Search::Found(_) | Search::Nowhere => break,
-                Search::Busy(_) if Instant::now() >= until => return Some(TransferResult::Unfinished),
-                Search::Busy(_) => sleep(GAP).await,
+                SearchResult::Found(_) | SearchResult::Nowhere => break,
+                SearchResult::Busy(_) if Instant::now() >= until => return Some(TransferResult::Unfinished),
+                SearchResult::Busy(_) => sleep(BUSY_RETRY_DELAY).await,
             }
         }
         None
     }
 
     /// The node with the latest session. With replicas, every member has to answer.
-    pub(crate) async fn latest_elsewhere(&self) -> Search {
+    pub(crate) async fn find_latest(&self) -> SearchResult {
         let (elsewhere, needs_all) = {
             let shard = self.shard.borrow();
-            (shard.shared().elsewhere.clone(), shard.service().is_replicated())
+            (shard.shared().cluster.clone(), shard.service().is_replicated())
         };
-        let head = Fetch { is_head: true, ..self.first(Fetch::NO_MESSAGE) };
+        let head = Fetch { is_head: true, ..self.new_fetch(Fetch::NO_MESSAGE) };
         let mut asked = JoinSet::new();
         for node in elsewhere.others() {
             let (elsewhere, head) = (elsewhere.clone(), head.clone());
@@ -213,11 +213,11 @@ impl Taking {
             match fetched {
                 Some(Fetched::Page(page)) => latest = latest.max(Some((page.epoch, node))),
                 // These nodes may have a later session than any that was found.
-                Some(Fetched::Busy) => return Search::Busy(node),
-                None if needs_all => return Search::Busy(node),
+                Some(Fetched::Busy) => return SearchResult::Busy(node),
+                None if needs_all => return SearchResult::Busy(node),
                 Some(Fetched::NotHere) | None => {}
             }
         }
-        latest.map_or(Search::Nowhere, |(_, node)| Search::Found(node))
+        latest.map_or(SearchResult::Nowhere, |(_, node)| SearchResult::Found(node))
     }
 }

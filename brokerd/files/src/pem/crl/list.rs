@@ -59,7 +59,7 @@ impl List {
     pub(super) fn parse(der: Vec<u8>, trusted: &[Ca]) -> Result<Self, CrlError> {
         let signed = Signed::parse(&der).ok_or(CrlError::Damaged)?;
         let mut fields = Fields::parse(signed.data).ok_or(CrlError::Damaged)?;
-        let ca = signer(&signed, fields.issuer.as_raw(), trusted)?.clone();
+        let ca = find_signer(&signed, fields.issuer.as_raw(), trusted)?.clone();
         let name = common_name(fields.issuer.as_raw());
         let (mut number, mut scope, mut serials) = (None, None, HashSet::new());
         while !fields.extensions.is_empty() {
@@ -83,7 +83,7 @@ impl List {
         Ok(Self { ca, name, next_update, der, this_update, number, scope, serials })
     }
 
-    pub(super) fn has(&self, serial: &[u8]) -> bool {
+    pub(super) fn has_serial(&self, serial: &[u8]) -> bool {
         self.serials.contains(without_padding(serial))
     }
 
@@ -91,7 +91,7 @@ impl List {
     pub(super) fn replaces(&self, other: &Self) -> bool {
         // Number and date disagree after the restore of a CA, so a newer list needs both.
         let (is_higher, is_later) =
-            (self.covers(other) && self.order(other).is_gt(), self.this_update >= other.this_update);
+            (self.covers(other) && self.cmp_version(other).is_gt(), self.this_update >= other.this_update);
         let is_newer = is_higher && is_later;
         let loses_nothing = || (is_higher || is_later) && self.serials.is_superset(&other.serials);
         self.ca == other.ca && (is_newer || !self.is_outdated_by(other) && loses_nothing())
@@ -99,7 +99,7 @@ impl List {
 
     /// A later date with a lower number is not outdated: a CA that was restored from a backup still revokes.
     pub(super) fn is_outdated_by(&self, other: &Self) -> bool {
-        other.covers(self) && self.order(other).is_lt() && self.this_update <= other.this_update
+        other.covers(self) && self.cmp_version(other).is_lt() && self.this_update <= other.this_update
     }
 
     /// Whether the scope of this list includes the scope of `other`.
@@ -107,7 +107,7 @@ impl List {
         self.ca == other.ca && (self.scope.is_none() || self.scope == other.scope)
     }
 
-    fn order(&self, other: &Self) -> Ordering {
+    fn cmp_version(&self, other: &Self) -> Ordering {
         let numbers = self.number.as_ref().zip(other.number.as_ref()).filter(|_| self.scope == other.scope);
         numbers.map_or(Ordering::Equal, |(own, other)| own.cmp(other)).then(self.this_update.cmp(&other.this_update))
     }
@@ -119,13 +119,13 @@ impl List {
     }
 }
 
-fn signer<'c>(signed: &Signed<'_>, issuer: &[u8], trusted: &'c [Ca]) -> Result<&'c Ca, CrlError> {
-    let (name, issuer) = (common_name(issuer), CanonicalName::of(issuer).ok_or(CrlError::Damaged)?);
+fn find_signer<'c>(signed: &Signed<'_>, issuer: &[u8], trusted: &'c [Ca]) -> Result<&'c Ca, CrlError> {
+    let (name, issuer) = (common_name(issuer), CanonicalName::new(issuer).ok_or(CrlError::Damaged)?);
     let named = || trusted.iter().filter(|ca| ca.name == issuer);
-    named().find(|ca| signed.is_by(&ca.key)).ok_or_else(|| {
+    named().find(|ca| signed.is_signed_by(&ca.key)).ok_or_else(|| {
         if named().next().is_none() {
             CrlError::UnknownIssuer(name)
-        } else if let Some(key) = named().find_map(|ca| key::unfit(&ca.key)) {
+        } else if let Some(key) = named().find_map(|ca| key::describe_unsupported(&ca.key)) {
             CrlError::Unreadable(format!("has a list of `{name}`, which has an unsupported key, {key}: {FIT_KEYS}"))
         } else if signed.algorithms().next().is_none() {
             CrlError::UnsupportedAlgorithm(name)

@@ -15,7 +15,7 @@ use rustls::pki_types::CertificateDer;
 
 use self::list::List;
 use self::signed::Signed;
-use super::blocks::{Kind, blocks};
+use super::blocks::{Kind, parse_blocks};
 use super::facts::Facts;
 use super::subject::CanonicalName;
 use crate::{Others, read};
@@ -55,12 +55,12 @@ struct Ca {
 }
 
 impl Ca {
-    fn of(it: &Facts<'_>) -> Option<Self> {
-        Some(Self { name: CanonicalName::of(it.subject)?, key: it.public_key.to_vec() })
+    fn from_certificate(it: &Facts<'_>) -> Option<Self> {
+        Some(Self { name: CanonicalName::new(it.subject)?, key: it.public_key.to_vec() })
     }
 
-    fn all(trusted: &[CertificateDer<'_>]) -> impl Iterator<Item = Self> {
-        trusted.iter().filter_map(|ca| Self::of(&Facts::of(ca)?))
+    fn parse_all(trusted: &[CertificateDer<'_>]) -> impl Iterator<Item = Self> {
+        trusted.iter().filter_map(|ca| Self::from_certificate(&Facts::of(ca)?))
     }
 }
 
@@ -98,12 +98,12 @@ impl Revocations {
     /// Like [`Self::read`], but returns the usable lists beside the first error.
     #[must_use]
     pub fn read_usable(path: &Path, trusted: &[CertificateDer<'_>]) -> (Self, Option<CrlError>) {
-        let (blocks, mut error) = match read(path, MAX_FILE_SIZE, Others::ReadAndWrite).and_then(blocks) {
+        let (blocks, mut error) = match read(path, MAX_FILE_SIZE, Others::ReadAndWrite).and_then(parse_blocks) {
             Ok(blocks) if blocks.iter().any(|block| block.kind == Kind::Other) => (blocks, None),
-            Ok(blocks) => (Vec::new(), Some(CrlError::NoList(super::instead(&blocks)))),
+            Ok(blocks) => (Vec::new(), Some(CrlError::NoList(super::describe_content(&blocks)))),
             Err(why) => (Vec::new(), Some(CrlError::Unreadable(why))),
         };
-        let (cas, mut lists) = (Ca::all(trusted).collect::<Vec<_>>(), Vec::new());
+        let (cas, mut lists) = (Ca::parse_all(trusted).collect::<Vec<_>>(), Vec::new());
         // Some tools write the certificate of the CA beside its list. Any other block may be a damaged list.
         for block in blocks.into_iter().filter(|block| block.kind != Kind::Certificate) {
             match List::parse(block.der, &cas) {
@@ -117,7 +117,7 @@ impl Revocations {
     /// Reads the result of [`Self::to_pem`]. Clients can still send an intermediate CA that is no longer `trusted`.
     #[must_use]
     pub fn read_saved(path: &Path, trusted: &[CertificateDer<'_>]) -> (Self, Option<CrlError>) {
-        let all = read(path, MAX_FILE_SIZE, Others::ReadAndWrite).and_then(blocks).unwrap_or_default();
+        let all = read(path, MAX_FILE_SIZE, Others::ReadAndWrite).and_then(parse_blocks).unwrap_or_default();
         let saved = all.into_iter().filter(|block| block.kind == Kind::Certificate).map(|block| block.der.into());
         Self::read_usable(path, &trusted.iter().cloned().chain(saved).collect::<Vec<_>>())
     }
@@ -126,14 +126,14 @@ impl Revocations {
     /// returns a warning, to be prefixed with the file name.
     #[must_use]
     pub fn updated(&self, file: &Self, trusted: &[CertificateDer<'_>]) -> (Self, Option<String>) {
-        let is_kept = |old: &&Arc<List>| !file.named(&old.ca.name).any(|new| new.replaces(old));
-        let kept: Vec<_> = self.all().filter(is_kept).collect();
-        let taken = file.all().filter(|new| !kept.iter().any(|old| new.is_outdated_by(old)));
+        let is_kept = |old: &&Arc<List>| !file.lists_by_name(&old.ca.name).any(|new| new.replaces(old));
+        let kept: Vec<_> = self.all_lists().filter(is_kept).collect();
+        let taken = file.all_lists().filter(|new| !kept.iter().any(|old| new.is_outdated_by(old)));
         let mut next = Self::new(taken.chain(kept.iter().copied()).cloned().collect(), trusted);
         next.intermediates.extend(self.intermediates.clone());
         let why = kept.iter().find(|old| next.trusted.contains(&old.ca)).map(|old| {
             let (name, version) = (&old.name, old.version());
-            let fault = match file.named(&old.ca.name).find(|new| new.covers(old)) {
+            let fault = match file.lists_by_name(&old.ca.name).find(|new| new.covers(old)) {
                 Some(new) => format!("has an older list of `{name}` ({})", new.version()),
                 None => format!("has lost a list of `{name}`"),
             };
@@ -145,19 +145,20 @@ impl Revocations {
     fn new(lists: Vec<Arc<List>>, trusted: &[CertificateDer<'_>]) -> Self {
         let mut valid: Vec<_> = trusted.iter().filter_map(|ca| Facts::of(ca)).collect();
         let roots = valid.iter().filter(|ca| ca.issuer == ca.subject).map(|ca| ca.public_key.to_vec()).collect();
-        let mut all = Self { roots, trusted: Ca::all(trusted).collect(), ..Self::default() };
+        let mut all = Self { roots, trusted: Ca::parse_all(trusted).collect(), ..Self::default() };
         for list in lists {
             all.lists.entry(list.ca.name.clone()).or_default().push(list);
         }
         let intermediates = valid.iter().filter(|ca| ca.issuer != ca.subject && all.has_list_of(ca.der));
-        all.intermediates = intermediates.filter_map(|ca| Some((Ca::of(ca)?, ca.der.to_vec().into()))).collect();
+        all.intermediates =
+            intermediates.filter_map(|ca| Some((Ca::from_certificate(ca)?, ca.der.to_vec().into()))).collect();
         // Each iteration finds the CAs issued by those that the previous iteration found revoked.
         loop {
-            let revoked: Vec<_> = valid.extract_if(.., |ca| !all.is_root(ca) && all.has(ca)).collect();
+            let revoked: Vec<_> = valid.extract_if(.., |ca| !all.is_root(ca) && all.is_revoked(ca)).collect();
             if revoked.is_empty() {
                 return all;
             }
-            all.revoked_cas.extend(revoked.iter().filter_map(Ca::of));
+            all.revoked_cas.extend(revoked.iter().filter_map(Ca::from_certificate));
         }
     }
 
@@ -165,40 +166,44 @@ impl Revocations {
     /// there are lists, an unreadable certificate counts as revoked.
     #[must_use]
     pub fn revokes<'c>(&self, chain: impl IntoIterator<Item = &'c [u8]>) -> bool {
-        let is_revoked = |(at, der)| Facts::of(der).is_none_or(|it| (at == 0 || !self.is_root(&it)) && self.has(&it));
+        let is_revoked =
+            |(at, der)| Facts::of(der).is_none_or(|it| (at == 0 || !self.is_root(&it)) && self.is_revoked(&it));
         !self.lists.is_empty() && chain.into_iter().enumerate().any(is_revoked)
     }
 
     /// The earliest `nextUpdate` in seconds since 1970, and the name of the CA of that list.
     #[must_use]
     pub fn next_update(&self) -> Option<(i64, &str)> {
-        self.of_trusted().filter_map(|list| Some((list.next_update?, list.name.as_str()))).min()
+        self.trusted_lists().filter_map(|list| Some((list.next_update?, list.name.as_str()))).min()
     }
 
     /// Whether the CA of this certificate has a list.
     #[must_use]
     pub fn has_list_of(&self, der: &[u8]) -> bool {
-        Facts::of(der).and_then(|it| Ca::of(&it)).is_some_and(|ca| self.named(&ca.name).any(|list| list.ca == ca))
+        Facts::of(der)
+            .and_then(|it| Ca::from_certificate(&it))
+            .is_some_and(|ca| self.lists_by_name(&ca.name).any(|list| list.ca == ca))
     }
 
     /// The lists of trusted and of intermediate CAs, and the certificates of the latter.
     #[must_use]
     pub fn to_pem(&self) -> String {
-        let lists =
-            self.all().filter(|list| self.trusted.contains(&list.ca) || self.intermediates.contains_key(&list.ca));
+        let lists = self
+            .all_lists()
+            .filter(|list| self.trusted.contains(&list.ca) || self.intermediates.contains_key(&list.ca));
         let certificates = self.intermediates.values().map(|der| super::write_block("CERTIFICATE", der));
         certificates.chain(lists.map(|list| super::write_block("X509 CRL", &list.der))).collect()
     }
 
-    fn all(&self) -> impl Iterator<Item = &Arc<List>> {
+    fn all_lists(&self) -> impl Iterator<Item = &Arc<List>> {
         self.lists.values().flatten()
     }
 
-    fn of_trusted(&self) -> impl Iterator<Item = &Arc<List>> {
-        self.all().filter(|list| self.trusted.contains(&list.ca))
+    fn trusted_lists(&self) -> impl Iterator<Item = &Arc<List>> {
+        self.all_lists().filter(|list| self.trusted.contains(&list.ca))
     }
 
-    fn named(&self, name: &CanonicalName) -> std::slice::Iter<'_, Arc<List>> {
+    fn lists_by_name(&self, name: &CanonicalName) -> std::slice::Iter<'_, Arc<List>> {
         self.lists.get(name).map(|lists| lists.iter()).unwrap_or_default()
     }
 
@@ -207,12 +212,13 @@ impl Revocations {
         it.issuer == it.subject && self.roots.contains(it.public_key)
     }
 
-    fn has(&self, it: &Facts<'_>) -> bool {
-        let Some((issuer, signed)) = CanonicalName::of(it.issuer).zip(Signed::parse(it.der)) else { return true };
-        let is_own = |list: &Arc<List>| signed.is_by(&list.ca.key);
+    fn is_revoked(&self, it: &Facts<'_>) -> bool {
+        let Some((issuer, signed)) = CanonicalName::new(it.issuer).zip(Signed::parse(it.der)) else { return true };
+        let is_own = |list: &Arc<List>| signed.is_signed_by(&list.ca.key);
         // A CA that has changed its key may list the certificates of both keys in one list.
-        let applies = |list| is_own(list) || self.trusted.contains(&list.ca) && !self.named(&issuer).any(is_own);
-        self.named(&issuer).filter(|list| list.has(it.serial)).any(applies)
-            || self.revoked_cas.iter().any(|ca| ca.name == issuer && signed.is_by(&ca.key))
+        let applies =
+            |list| is_own(list) || self.trusted.contains(&list.ca) && !self.lists_by_name(&issuer).any(is_own);
+        self.lists_by_name(&issuer).filter(|list| list.has_serial(it.serial)).any(applies)
+            || self.revoked_cas.iter().any(|ca| ca.name == issuer && signed.is_signed_by(&ca.key))
     }
 }

@@ -27,7 +27,7 @@ impl<'a> Signed<'a> {
     }
 
     /// `public_key` is a SubjectPublicKeyInfo.
-    pub(super) fn is_by(&self, mut public_key: &[u8]) -> bool {
+    pub(super) fn is_signed_by(&self, mut public_key: &[u8]) -> bool {
         let info = der::take_tagged(&mut public_key, Tag::Sequence);
         let Some((kind, key)) = info.and_then(|mut info| algorithm_and_bits(&mut info)) else { return false };
         let mut fitting = self.algorithms().filter(|it| it.public_key_alg_id().as_ref() == kind);

@@ -2,9 +2,9 @@
 
 use proto::admin::Client;
 
-use crate::answer::Refusal;
+use crate::answer::ApiError;
 use crate::api::time;
-use crate::call::{Call, shown};
+use crate::call::{Call, excerpt};
 
 pub(in crate::api) const FILTERS: &[&str] = &[
     "page",
@@ -32,7 +32,7 @@ pub(in crate::api) const FILTERS: &[&str] = &[
 struct Span(Option<u64>, Option<u64>);
 
 impl Span {
-    fn has(self, at: u64) -> bool {
+    fn contains(self, at: u64) -> bool {
         self.0.is_none_or(|from| from <= at) && self.1.is_none_or(|until| at <= until)
     }
 }
@@ -52,9 +52,9 @@ pub(super) struct Filter {
 }
 
 impl Filter {
-    pub(super) fn of(call: &Call) -> Result<Self, Refusal> {
-        let all = |key| call.all(key).filter(|value| !value.is_empty()).map(str::to_owned).collect();
-        let text = |key| call.one(key).map(|value| value.map(str::to_owned));
+    pub(super) fn parse(call: &Call) -> Result<Self, ApiError> {
+        let all = |key| call.params(key).filter(|value| !value.is_empty()).map(str::to_owned).collect();
+        let text = |key| call.param(key).map(|value| value.map(str::to_owned));
         let at = |key| time::parameter(call, key);
         let address = call.parsed::<std::net::IpAddr>("ip_address", "an IP address")?;
         Ok(Self {
@@ -63,13 +63,13 @@ impl Filter {
             like_id: text("like_clientid")?,
             like_user: text("like_username")?,
             address: address.map(|address| address.to_canonical().to_string()),
-            connected: match call.one("conn_state")? {
+            connected: match call.param("conn_state")? {
                 None => None,
                 Some("connected") => Some(true),
                 Some("disconnected") => Some(false),
                 Some(other) => {
-                    let why = format!("`conn_state` must be connected or disconnected, not `{}`", shown(other));
-                    return Err(Refusal::parameter(why));
+                    let why = format!("`conn_state` must be connected or disconnected, not `{}`", excerpt(other));
+                    return Err(ApiError::bad_param(why));
                 }
             },
             clean_start: call.flag("clean_start")?,
@@ -84,21 +84,21 @@ impl Filter {
     }
 
     /// The client id, if the filter names exactly one. Nodes then skip all other clients.
-    pub(super) fn only(&self) -> Option<String> {
+    pub(super) fn single_id(&self) -> Option<String> {
         if let [id] = self.ids.as_slice() { Some(id.clone()) } else { None }
     }
 
     /// Conditions for the nodes. Each may match too many clients, but never too few.
     pub(super) fn select(&self) -> Vec<String> {
         let mut all = Vec::new();
-        if let Some(like) = self.like_id.as_deref().and_then(quoted) {
+        if let Some(like) = self.like_id.as_deref().and_then(quotable) {
             all.push(format!("clientid='*{like}*'"));
         }
-        if let Some(like) = self.like_user.as_deref().and_then(quoted) {
+        if let Some(like) = self.like_user.as_deref().and_then(quotable) {
             all.push(format!("username='*{like}*'"));
         }
         if let [user] = self.users.as_slice()
-            && let Some(user) = quoted(user)
+            && let Some(user) = quotable(user)
         {
             all.push(format!("username='{user}'"));
         }
@@ -123,13 +123,13 @@ impl Filter {
             && self.connected.is_none_or(|connected| connected == client.connected)
             && self.clean_start.is_none_or(|clean| clean == client.clean_start)
             && self.version.is_none_or(|version| version == client.proto_ver)
-            && self.created.has(client.created_at)
-            && self.connected_at.has(client.connected_at)
+            && self.created.contains(client.created_at)
+            && self.connected_at.contains(client.connected_at)
     }
 }
 
 /// The text, if it can be quoted in a condition. Other texts are checked only here.
-fn quoted(text: &str) -> Option<&str> {
+fn quotable(text: &str) -> Option<&str> {
     (!text.contains(['\'', '*'])).then_some(text)
 }
 
@@ -141,12 +141,12 @@ mod tests {
     use proto::lists::{self, CLIENTS};
 
     use super::*;
-    use crate::call::query;
+    use crate::call::parse_query;
 
-    fn filter(text: &str) -> Result<Filter, Refusal> {
-        Filter::of(&Call {
+    fn filter(text: &str) -> Result<Filter, ApiError> {
+        Filter::parse(&Call {
             parts: Vec::new(),
-            query: query(Some(text)).unwrap(),
+            query: parse_query(Some(text)).unwrap(),
             headers: HeaderMap::new(),
             body: Bytes::new(),
             caller: None,
@@ -160,7 +160,7 @@ mod tests {
     }
 
     /// Which of four clients a query selects. The conditions for the nodes must match them too.
-    fn taken(text: &str) -> Vec<&'static str> {
+    fn selected(text: &str) -> Vec<&'static str> {
         let filter = filter(text).unwrap();
         let at_nodes = lists::Filter::parse(&CLIENTS, &filter.select()).unwrap();
         let clients = [
@@ -179,25 +179,25 @@ mod tests {
     }
 
     #[test]
-    fn every_filter_takes_what_it_says() {
-        assert_eq!(taken("like_clientid=pump"), ["pump-1", "pump-2"]);
-        assert_eq!(taken("like_clientid='*"), ["a'*b"]);
-        assert_eq!(taken("clientid=a&clientid=pump-1"), ["a", "pump-1"]);
-        assert_eq!(taken("username=ann"), ["a'*b", "pump-2"]);
-        assert_eq!(taken("username=o'x"), ["pump-1"]);
-        assert_eq!(taken("username=ann&conn_state=disconnected"), ["a'*b"]);
-        assert_eq!(taken("like_username=x&ip_address=::ffff:10.0.0.1"), ["pump-1"]);
-        assert_eq!(taken("ip_address=10.0.0.2"), [""; 0]);
-        assert_eq!(taken("proto_ver=4"), [""; 0]);
-        assert_eq!(taken("gte_created_at=500&lte_created_at=500").len(), 4);
-        assert_eq!(taken("gte_created_at=501"), [""; 0]);
+    fn filters_select_matching_clients() {
+        assert_eq!(selected("like_clientid=pump"), ["pump-1", "pump-2"]);
+        assert_eq!(selected("like_clientid='*"), ["a'*b"]);
+        assert_eq!(selected("clientid=a&clientid=pump-1"), ["a", "pump-1"]);
+        assert_eq!(selected("username=ann"), ["a'*b", "pump-2"]);
+        assert_eq!(selected("username=o'x"), ["pump-1"]);
+        assert_eq!(selected("username=ann&conn_state=disconnected"), ["a'*b"]);
+        assert_eq!(selected("like_username=x&ip_address=::ffff:10.0.0.1"), ["pump-1"]);
+        assert_eq!(selected("ip_address=10.0.0.2"), [""; 0]);
+        assert_eq!(selected("proto_ver=4"), [""; 0]);
+        assert_eq!(selected("gte_created_at=500&lte_created_at=500").len(), 4);
+        assert_eq!(selected("gte_created_at=501"), [""; 0]);
         for same in ["1970-01-01T00:00:00.500Z", "1970-01-01T00:00:00.5+00:00", "1970-01-01T01:00:00.500%2B01:00"] {
-            assert_eq!(taken(&format!("gte_created_at={same}&lte_created_at={same}")).len(), 4, "{same}");
+            assert_eq!(selected(&format!("gte_created_at={same}&lte_created_at={same}")).len(), 4, "{same}");
         }
     }
 
     #[test]
-    fn what_cannot_be_applied_is_refused() {
+    fn invalid_filter_is_refused() {
         for wrong in ["conn_state=idle", "proto_ver=five", "clean_start=1", "ip_address=here", "gte_created_at=today"] {
             assert_eq!(filter(wrong).unwrap_err().code, "INVALID_PARAMETER", "{wrong}");
         }

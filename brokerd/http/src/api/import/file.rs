@@ -3,9 +3,9 @@
 use hyper::header::CONTENT_TYPE;
 use serde_json::{Map, Value};
 
-use super::mistake;
-use crate::answer::Refusal;
-use crate::call::{Call, shown};
+use super::user_error;
+use crate::answer::ApiError;
+use crate::call::{Call, excerpt};
 
 /// Missing fields are empty.
 #[derive(Debug, Default, PartialEq, Eq)]
@@ -18,7 +18,7 @@ pub(super) struct User {
 
 impl User {
     /// Refuses unknown fields, because they might restrict a user.
-    fn of(fields: Map<String, Value>) -> Result<Self, String> {
+    fn from_fields(fields: Map<String, Value>) -> Result<Self, String> {
         let mut user = Self::default();
         for (name, value) in fields.into_iter().filter(|(_, value)| !value.is_null() && value != "") {
             let field = match &*name {
@@ -28,7 +28,7 @@ impl User {
                 "salt" => &mut user.salt,
                 "is_superuser" if value == false || value == "false" => continue,
                 "is_superuser" => return Err("is a superuser: use a group with the rule `allow all all #`".into()),
-                _ => return Err(format!("has the unknown field `{}`", shown(&name))),
+                _ => return Err(format!("has the unknown field `{}`", excerpt(&name))),
             };
             let Value::String(text) = value else { return Err(format!("has a `{name}` that is not a text")) };
             *field = text;
@@ -37,29 +37,29 @@ impl User {
     }
 }
 
-pub(super) fn read(call: &Call) -> Result<Vec<User>, Refusal> {
-    let text = std::str::from_utf8(&call.body).map_err(|_| Refusal::bad("the body is not UTF-8"))?;
+pub(super) fn read(call: &Call) -> Result<Vec<User>, ApiError> {
+    let text = std::str::from_utf8(&call.body).map_err(|_| ApiError::bad("the body is not UTF-8"))?;
     let kind = call.headers.get(CONTENT_TYPE).and_then(|kind| kind.to_str().ok()).unwrap_or_default();
     let boundary = kind.strip_prefix("multipart/form-data").and_then(|rest| rest.split_once("boundary="));
     let text = match boundary.and_then(|(_, rest)| rest.split(';').next()) {
-        Some(boundary) => in_form(text, boundary.trim().trim_matches('"'))?,
+        Some(boundary) => form_file(text, boundary.trim().trim_matches('"'))?,
         None => text,
     };
     let text = text.trim_start_matches('\u{feff}');
     let rows = if text.trim_start().starts_with(['[', '{']) { json(text) } else { csv(text) };
-    let user = |(at, fields)| User::of(fields).map_err(|why| mistake(at, &why));
-    (1..).zip(rows.map_err(Refusal::bad)?).map(user).collect()
+    let user = |(at, fields)| User::from_fields(fields).map_err(|why| user_error(at, &why));
+    (1..).zip(rows.map_err(ApiError::bad)?).map(user).collect()
 }
 
 /// The file in a form (RFC 7578). Its field is `filename`, and must be the only one.
-fn in_form<'a>(body: &'a str, boundary: &str) -> Result<&'a str, Refusal> {
+fn form_file<'a>(body: &'a str, boundary: &str) -> Result<&'a str, ApiError> {
     let border = format!("\r\n--{boundary}");
     let mut parts = body.strip_prefix(&border[2..]).unwrap_or_default().split(&*border);
     let part = parts.next().and_then(|part| part.split_once("\r\n\r\n"));
     let is_last = parts.next().is_some_and(|rest| rest.starts_with("--"));
     match part {
         Some((head, text)) if is_last && head.contains("; name=\"filename\"") => Ok(text),
-        _ => Err(Refusal::bad("the form must have a file in the field `filename`, and no other field")),
+        _ => Err(ApiError::bad("the form must have a file in the field `filename`, and no other field")),
     }
 }
 
@@ -109,7 +109,7 @@ mod tests {
     }
 
     #[test]
-    fn a_list_and_a_table_are_the_same() {
+    fn json_and_csv_give_same_users() {
         let json = r#"[{"user_id": "ann", "password": "a,b", "is_superuser": false}, {"user_id": "bob", "salt": "s"}]"#;
         let csv = "User_ID, password, salt, is_superuser\r\nann,\"a,b\",, false\r\n \r\nbob, , s,\r\n";
         let form = |text| {
@@ -126,7 +126,7 @@ mod tests {
     }
 
     #[test]
-    fn a_mistake_has_a_place_and_no_password() {
+    fn errors_show_position_but_no_password() {
         for (kind, body, wanted) in [
             ("application/json", r#"[{"user_id": "a"}, {"password": 1234}]"#, "user 2 has a `password` that"),
             ("application/json", r#"[{"user_id": "a", "expires": "1234"}]"#, "user 1 has the unknown field `expires`"),

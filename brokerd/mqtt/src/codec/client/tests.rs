@@ -18,7 +18,7 @@ fn id(id: u16) -> PacketId {
 }
 
 #[test]
-fn the_server_reads_what_the_client_writes() {
+fn client_packets_round_trip() {
     for version in [Version::V311, Version::V5] {
         let mut out = Vec::new();
         let who = ConnectOut {
@@ -65,7 +65,7 @@ fn the_server_reads_what_the_client_writes() {
 }
 
 #[test]
-fn the_client_reads_what_the_server_writes() {
+fn server_packets_round_trip() {
     let mut out = Vec::new();
     let answer = ConnAck {
         receive_maximum: Some(20),
@@ -101,7 +101,7 @@ fn the_client_reads_what_the_server_writes() {
 }
 
 #[test]
-fn junk_is_an_error_and_never_a_panic() {
+fn random_bytes_never_panic() {
     let mut seed = 1_u64;
     let mut byte = || {
         seed = seed.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
@@ -123,7 +123,7 @@ fn junk_is_an_error_and_never_a_panic() {
 }
 
 #[test]
-fn a_message_names_all_matching_subscriptions() {
+fn publish_carries_all_subscription_ids() {
     let mut out = Vec::new();
     let ids = [1, 127, 268_435_455];
     let properties = [&[1, 1, 3, 0, 1, b't', 8, 0, 1, b'r', 9, 0, 1, b'c'][..], &[38, 0, 1, b'n', 0, 1, b'v']].concat();
@@ -141,7 +141,7 @@ fn a_message_names_all_matching_subscriptions() {
 }
 
 #[test]
-fn any_error_code_of_a_server_refuses_the_message() {
+fn any_puback_error_code_is_a_refusal() {
     let reason = |code| match decode_of_server(Version::V5, &[0x40, 3, 0, 1, code], &LIMITS) {
         Ok(ServerPacket::Ack(ack)) => Some(ack.reason),
         _ => None,
@@ -152,7 +152,7 @@ fn any_error_code_of_a_server_refuses_the_message() {
 }
 
 #[test]
-fn the_default_connect_has_a_persistent_session_and_no_will() {
+fn default_connect_is_persistent_without_will() {
     let mut out = Vec::new();
     assert!(connect(&mut out, &ConnectOut { client_id: "plant7", ..Default::default() }));
     let read = codec::decode_connect(&out, &LIMITS).unwrap();

@@ -3,89 +3,93 @@
 use super::packets::*;
 use super::*;
 
-fn taking(maximum: u16) -> Pair {
+fn with_alias_maximum(maximum: u16) -> Pair {
     let mut pair = Pair::new(Version::V5);
     pair.attach(Connect::kept(Version::V5).property(34, &maximum.to_be_bytes()));
     pair
 }
 
-fn to(pair: &mut Pair, topic: &str, payload: &str) -> Vec<String> {
+fn deliver_to(pair: &mut Pair, topic: &str, payload: &str) -> Vec<String> {
     pair.deliver_message(Q0, Message::new(topic, &[], payload.as_bytes()));
     pair.sent()
 }
 
 #[test]
-fn the_first_topics_get_aliases_which_then_stand_for_them() {
-    let mut pair = taking(9);
-    assert_eq!(to(&mut pair, "plant/a", "1"), ["PUBLISH plant/a=1 q0 alias=1"]);
-    assert_eq!(to(&mut pair, "plant/b", "2"), ["PUBLISH plant/b=2 q0 alias=2"]);
-    assert_eq!(to(&mut pair, "plant/c", "3"), ["PUBLISH plant/c=3 q0"], "our own bound is two");
-    assert_eq!(to(&mut pair, "plant/a", "4"), ["PUBLISH =4 q0 alias=1"]);
-    assert_eq!(to(&mut pair, "plant/b", "5"), ["PUBLISH =5 q0 alias=2"]);
+fn first_topics_get_aliases() {
+    let mut pair = with_alias_maximum(9);
+    assert_eq!(deliver_to(&mut pair, "plant/a", "1"), ["PUBLISH plant/a=1 q0 alias=1"]);
+    assert_eq!(deliver_to(&mut pair, "plant/b", "2"), ["PUBLISH plant/b=2 q0 alias=2"]);
+    assert_eq!(deliver_to(&mut pair, "plant/c", "3"), ["PUBLISH plant/c=3 q0"], "our own bound is two");
+    assert_eq!(deliver_to(&mut pair, "plant/a", "4"), ["PUBLISH =4 q0 alias=1"]);
+    assert_eq!(deliver_to(&mut pair, "plant/b", "5"), ["PUBLISH =5 q0 alias=2"]);
 }
 
 #[test]
-fn no_more_are_set_than_the_client_takes() {
-    let mut pair = taking(1);
-    assert_eq!(to(&mut pair, "plant/a", "1"), ["PUBLISH plant/a=1 q0 alias=1"]);
-    assert_eq!(to(&mut pair, "plant/b", "2"), ["PUBLISH plant/b=2 q0"], "[MQTT-3.1.2-26]");
-    let mut pair = taking(0);
-    assert_eq!(to(&mut pair, "plant/a", "1"), ["PUBLISH plant/a=1 q0"], "[MQTT-3.1.2-27]");
-    assert!(pair.session.connection().unwrap().ours.is_none(), "it costs nothing");
+fn client_alias_maximum_is_respected() {
+    let mut pair = with_alias_maximum(1);
+    assert_eq!(deliver_to(&mut pair, "plant/a", "1"), ["PUBLISH plant/a=1 q0 alias=1"]);
+    assert_eq!(deliver_to(&mut pair, "plant/b", "2"), ["PUBLISH plant/b=2 q0"], "[MQTT-3.1.2-26]");
+    let mut pair = with_alias_maximum(0);
+    assert_eq!(deliver_to(&mut pair, "plant/a", "1"), ["PUBLISH plant/a=1 q0"], "[MQTT-3.1.2-27]");
+    assert!(pair.session.connection().unwrap().outbound_aliases.is_none(), "it costs nothing");
 }
 
 #[test]
-fn version_3_1_1_and_who_asks_for_none_get_names() {
+fn no_aliases_without_client_support() {
     for mut pair in [Pair::v311(), Pair::v5()] {
         for _ in 0..2 {
-            assert_eq!(to(&mut pair, "plant/a", "1"), ["PUBLISH plant/a=1 q0"]);
+            assert_eq!(deliver_to(&mut pair, "plant/a", "1"), ["PUBLISH plant/a=1 q0"]);
         }
     }
 }
 
 #[test]
 fn short_or_long_names_get_no_alias() {
-    let mut pair = taking(2);
+    let mut pair = with_alias_maximum(2);
     for topic in ["abc", &"x".repeat(1025)] {
         for _ in 0..2 {
-            assert_eq!(to(&mut pair, topic, "1"), [format!("PUBLISH {topic}=1 q0")]);
+            assert_eq!(deliver_to(&mut pair, topic, "1"), [format!("PUBLISH {topic}=1 q0")]);
         }
     }
-    assert_eq!(to(&mut pair, "abcd", "1"), ["PUBLISH abcd=1 q0 alias=1"]);
+    assert_eq!(deliver_to(&mut pair, "abcd", "1"), ["PUBLISH abcd=1 q0 alias=1"]);
 }
 
 #[test]
 fn aliases_end_with_the_connection() {
-    let mut pair = taking(2);
+    let mut pair = with_alias_maximum(2);
     pair.deliver_message(Q1, Message::new("plant/a", &[], b"1"));
     pair.deliver_message(Q1, Message::new("plant/a", &[], b"2"));
     assert_eq!(pair.sent(), ["PUBLISH plant/a=1 q1 #1 alias=1", "PUBLISH =2 q1 #2 alias=1"]);
-    let _ = pair.lost();
+    let _ = pair.drop_connection();
     pair.attach(Connect::kept(Version::V5).property(34, &[0, 2]));
     assert_eq!(pair.sent(), ["PUBLISH plant/a=1 q1 #1 dup alias=1", "PUBLISH =2 q1 #2 dup alias=1"]);
-    let _ = pair.lost();
+    let _ = pair.drop_connection();
     pair.attach(Connect::kept(Version::V5));
     assert_eq!(pair.sent(), ["PUBLISH plant/a=1 q1 #1 dup", "PUBLISH plant/a=2 q1 #2 dup"]);
 }
 
 #[test]
-fn an_alias_never_makes_a_packet_too_large_and_may_make_one_fit() {
+fn aliases_respect_maximum_packet_size() {
     let mut pair = Pair::new(Version::V5);
     pair.attach(Connect::kept(Version::V5).property(34, &[0, 2]).maximum_packet_size(20));
     // Two bytes of header, nine of topic and one of property length leave eight bytes, or five with an alias.
-    assert_eq!(to(&mut pair, "plant/a", "12345678"), ["PUBLISH plant/a=12345678 q0"], "as if there were none");
-    assert_eq!(to(&mut pair, "plant/a", "12345"), ["PUBLISH plant/a=12345 q0 alias=1"]);
-    assert_eq!(to(&mut pair, "plant/a", "123456789012"), ["PUBLISH =123456789012 q0 alias=1"]);
-    assert_eq!(to(&mut pair, "plant/a", "1234567890123"), Vec::<String>::new());
+    assert_eq!(deliver_to(&mut pair, "plant/a", "12345678"), ["PUBLISH plant/a=12345678 q0"], "as if there were none");
+    assert_eq!(deliver_to(&mut pair, "plant/a", "12345"), ["PUBLISH plant/a=12345 q0 alias=1"]);
+    assert_eq!(deliver_to(&mut pair, "plant/a", "123456789012"), ["PUBLISH =123456789012 q0 alias=1"]);
+    assert_eq!(deliver_to(&mut pair, "plant/a", "1234567890123"), Vec::<String>::new());
     assert_eq!(pair.tally().too_large, 1);
-    assert_eq!(to(&mut pair, "plant/long/name/here", "1"), Vec::<String>::new());
-    assert_eq!(to(&mut pair, "plant/b", "1"), ["PUBLISH plant/b=1 q0 alias=2"], "what was not sent set no alias");
+    assert_eq!(deliver_to(&mut pair, "plant/long/name/here", "1"), Vec::<String>::new());
+    assert_eq!(
+        deliver_to(&mut pair, "plant/b", "1"),
+        ["PUBLISH plant/b=1 q0 alias=2"],
+        "what was not sent set no alias"
+    );
 }
 
 #[test]
-fn a_hundred_messages_of_one_topic_cost_its_name_once() {
+fn aliased_topic_is_sent_once() {
     let bytes = |maximum| {
-        let mut pair = taking(maximum);
+        let mut pair = with_alias_maximum(maximum);
         for _ in 0..100 {
             pair.deliver_message(Q0, Message::new("plant/hall/3/pump/7/temperature", &[], b"21.5"));
         }

@@ -10,7 +10,7 @@ fn pair() -> Pair {
     pair
 }
 
-fn more(data: &str) -> Verdict {
+fn challenge(data: &str) -> Verdict {
     Verdict::Continue(data.as_bytes().into())
 }
 
@@ -25,71 +25,71 @@ impl Pair {
 fn reauthentication_may_take_several_steps() {
     let mut pair = pair();
     pair.feed(auth(0x19, "m", "one"));
-    assert_eq!(pair.asked(), ["authenticate anew Some(\"one\")"]);
-    pair.verdict(more("two"));
+    assert_eq!(pair.events(), ["authenticate anew Some(\"one\")"]);
+    pair.verdict(challenge("two"));
     assert_eq!(pair.sent(), ["AUTH 0x18 m=two"]);
     pair.feed(auth(0x18, "m", "three"));
-    assert_eq!(pair.asked(), ["authenticate Some(\"three\")"]);
+    assert_eq!(pair.events(), ["authenticate Some(\"three\")"]);
     pair.verdict(Verdict::Success(Some(Box::from(*b"four"))));
     assert_eq!(pair.sent(), ["AUTH 0x00 m=four"]);
     pair.feed(auth(0x19, "m", "again"));
-    assert_eq!(pair.asked(), ["authenticate anew Some(\"again\")"], "and again, later");
+    assert_eq!(pair.events(), ["authenticate anew Some(\"again\")"], "and again, later");
     pair.verdict(Verdict::Failure);
-    assert_eq!(pair.asked(), ["close Server(NotAuthorized)"]);
+    assert_eq!(pair.events(), ["close Server(NotAuthorized)"]);
 }
 
 #[test]
-fn other_packets_are_handled_while_a_client_authenticates_again() {
+fn traffic_continues_during_reauthentication() {
     let mut pair = pair();
-    pair.feed(auth(0x19, "m", "one")).verdict(more("two")).asked();
+    pair.feed(auth(0x19, "m", "one")).verdict(challenge("two")).events();
     pair.sent();
     pair.feed(packets::pingreq()).deliver(Q0, "x");
     assert_eq!(pair.sent(), ["PINGRESP", "PUBLISH t=x q0"]);
 }
 
 #[test]
-fn an_auth_out_of_turn_ends_the_connection() {
+fn unexpected_auth_closes_connection() {
     let unexpected = ["close Violation(UnexpectedAuth)"];
     let mut no_method = Pair::v5();
     no_method.feed(auth(0x19, "m", ""));
-    assert_eq!(no_method.asked(), unexpected, "CONNECT named no method");
+    assert_eq!(no_method.events(), unexpected, "CONNECT named no method");
     let mut not_begun = pair();
     not_begun.feed(auth(0x18, "m", ""));
-    assert_eq!(not_begun.asked(), unexpected, "nothing to continue");
+    assert_eq!(not_begun.events(), unexpected, "nothing to continue");
     let mut at_work = pair();
-    at_work.feed(auth(0x19, "m", "")).asked();
+    at_work.feed(auth(0x19, "m", "")).events();
     at_work.feed(auth(0x18, "m", ""));
-    assert_eq!(at_work.asked(), unexpected, "it is the mechanism's turn");
+    assert_eq!(at_work.events(), unexpected, "it is the mechanism's turn");
     let mut twice = pair();
-    twice.feed(auth(0x19, "m", "")).verdict(more("")).asked();
+    twice.feed(auth(0x19, "m", "")).verdict(challenge("")).events();
     twice.feed(auth(0x19, "m", ""));
-    assert_eq!(twice.asked(), unexpected, "begun already");
+    assert_eq!(twice.events(), unexpected, "begun already");
     let mut other = pair();
     other.feed(auth(0x19, "n", ""));
-    assert_eq!(other.asked(), ["close Violation(AuthMethodChanged)"]);
+    assert_eq!(other.events(), ["close Violation(AuthMethodChanged)"]);
     assert_eq!(Violation::UnexpectedAuth.reason(), ReasonCode::ProtocolError);
     assert_eq!(Violation::AuthMethodChanged.reason(), ReasonCode::ProtocolError);
 }
 
 #[test]
-fn an_exchange_that_goes_on_and_on_is_ended() {
+fn auth_rounds_are_limited() {
     let mut pair = pair();
     pair.feed(auth(0x19, "m", ""));
     let mut rounds = 1;
     loop {
-        pair.asked();
-        pair.verdict(more("more")).feed(auth(0x18, "m", ""));
+        pair.events();
+        pair.verdict(challenge("more")).feed(auth(0x18, "m", ""));
         if pair.out.events.iter().any(|event| matches!(event, Event::Close(_))) {
             break;
         }
         rounds += 1;
     }
-    assert_eq!((rounds, pair.asked()), (16, vec!["close Violation(AuthTooLong)".to_owned()]));
+    assert_eq!((rounds, pair.events()), (16, vec!["close Violation(AuthTooLong)".to_owned()]));
     assert_eq!(Violation::AuthTooLong.reason(), ReasonCode::NotAuthorized);
 }
 
 #[test]
-fn an_exchange_of_too_many_bytes_is_ended() {
+fn auth_data_size_is_limited() {
     let data = vec![b'x'; 60_000];
     let client = |data| packet::Auth {
         reason: ReasonCode::ContinueAuthentication,
@@ -103,12 +103,12 @@ fn an_exchange_of_too_many_bytes_is_ended() {
 }
 
 #[test]
-fn what_a_client_does_not_take_is_not_sent() {
+fn oversized_auth_closes_connection() {
     let mut pair = Pair::new(Version::V5);
     pair.attach(Connect::new(Version::V5).property(21, &[0, 1, b'm']).maximum_packet_size(30));
-    pair.feed(auth(0x19, "m", "")).asked();
-    pair.verdict(more(&"x".repeat(30)));
-    assert_eq!((pair.sent(), pair.asked()), (vec![], vec!["close Violation(AnswerTooLarge)".to_owned()]));
+    pair.feed(auth(0x19, "m", "")).events();
+    pair.verdict(challenge(&"x".repeat(30)));
+    assert_eq!((pair.sent(), pair.events()), (vec![], vec!["close Violation(AnswerTooLarge)".to_owned()]));
 }
 
 #[test]
@@ -117,20 +117,20 @@ fn slow_reauthentication_times_out() {
     assert_eq!(pair.session.next_timeout(), None);
     pair.feed(auth(0x19, "m", ""));
     assert_eq!(pair.session.next_timeout(), Some(pair.now.after_millis(5000)));
-    assert_eq!(pair.pass(4999).due(), "nothing");
-    assert_eq!(pair.pass(1).due(), "unauthenticated");
+    assert_eq!(pair.advance(4999).due(), "nothing");
+    assert_eq!(pair.advance(1).due(), "unauthenticated");
     pair.verdict(Verdict::Success(None));
     assert_eq!((pair.due(), pair.session.next_timeout()), ("nothing".into(), None));
 }
 
 #[test]
-fn an_answer_that_comes_when_nobody_waits_for_it_is_ignored() {
+fn unexpected_verdict_is_ignored() {
     let mut pair = pair();
-    pair.verdict(more("x"));
-    pair.feed(auth(0x19, "m", "")).asked();
-    pair.verdict(more("a")).verdict(more("b"));
+    pair.verdict(challenge("x"));
+    pair.feed(auth(0x19, "m", "")).events();
+    pair.verdict(challenge("a")).verdict(challenge("b"));
     assert_eq!(pair.sent(), ["AUTH 0x18 m=a"]);
-    let _ = pair.lost();
+    let _ = pair.drop_connection();
     pair.verdict(Verdict::Failure);
-    assert_eq!(pair.asked(), Vec::<String>::new());
+    assert_eq!(pair.events(), Vec::<String>::new());
 }

@@ -21,9 +21,9 @@ enum Step {
     /// The connection fails, and the client stays offline.
     Leave,
     /// The process dies during the next step. Its changes are not stored, and its output is not sent.
-    DieBefore,
+    CrashBeforeCommit,
     /// The process dies after the last step, whose changes are stored.
-    Die,
+    Crash,
 }
 
 fn step() -> impl Strategy<Value = Step> {
@@ -34,8 +34,8 @@ fn step() -> impl Strategy<Value = Step> {
         10 => Just(Step::Handle),
         1 => Just(Step::Reconnect),
         1 => Just(Step::Leave),
-        1 => Just(Step::DieBefore),
-        1 => Just(Step::Die),
+        1 => Just(Step::CrashBeforeCommit),
+        1 => Just(Step::Crash),
     ]
 }
 
@@ -43,7 +43,7 @@ fn step() -> impl Strategy<Value = Step> {
 struct Store {
     messages: BTreeMap<u64, (Delivery, Stage)>,
     received: BTreeSet<crate::PacketId>,
-    kept: Option<Kept>,
+    snapshot: Option<SessionSnapshot>,
 }
 
 impl Store {
@@ -68,14 +68,14 @@ impl Store {
     }
 
     fn session(&self, now: Time) -> Session {
-        let messages = self.messages.iter().map(|(seq, (delivery, stage))| KeptMessage {
+        let messages = self.messages.iter().map(|(seq, (delivery, stage))| MessageMeta {
             seq: *seq,
             qos: delivery.qos,
             size: delivery.message.heap_size(),
             expires_at: None,
             stage: *stage,
         });
-        let kept = self.kept.clone().expect("it was saved when it began");
+        let kept = self.snapshot.clone().expect("it was saved when it began");
         let mut session = Session::restore(Arc::from("client"), kept, self.received.iter().copied(), messages, now);
         while let Some(seq) = session.missing() {
             session.load(seq, self.messages[&seq].0.clone());
@@ -99,12 +99,12 @@ struct World {
     store: Store,
     client: Client,
     /// Messages that the server has accepted for delivery, and the number of all attempts.
-    promised: Vec<(u32, Qos)>,
-    tried: u32,
+    accepted: Vec<(u32, Qos)>,
+    attempts: u32,
     /// Messages from the client that the router received and stored.
     routed: Vec<u32>,
     published: Vec<(u32, Qos)>,
-    dies_before: bool,
+    crashes_before_commit: bool,
 }
 
 impl World {
@@ -112,17 +112,17 @@ impl World {
         let mut pair = Pair::new(Version::V5);
         pair.limits.queue.depth = 1000;
         pair.session.keep(true);
-        let store = Store { kept: Some(pair.session.kept()), ..Store::default() };
+        let store = Store { snapshot: Some(pair.session.kept()), ..Store::default() };
         let client = Client::default();
         let mut world = Self {
             pair,
             store,
             client,
-            promised: vec![],
-            tried: 0,
+            accepted: vec![],
+            attempts: 0,
             routed: vec![],
             published: vec![],
-            dies_before: false,
+            crashes_before_commit: false,
         };
         world.reconnect();
         world
@@ -130,8 +130,8 @@ impl World {
 
     fn commit(&mut self) -> bool {
         let routed: Vec<u32> = std::mem::take(&mut self.pair.out.events).iter().filter_map(number_published).collect();
-        if std::mem::take(&mut self.dies_before) {
-            self.die();
+        if std::mem::take(&mut self.crashes_before_commit) {
+            self.crash();
             return false;
         }
         self.store.apply(std::mem::take(&mut self.pair.out.changes));
@@ -140,7 +140,7 @@ impl World {
         true
     }
 
-    fn die(&mut self) {
+    fn crash(&mut self) {
         self.pair.out = Outputs::default();
         self.pair.session = self.store.session(self.pair.now);
         self.client.inbox.clear();
@@ -149,7 +149,7 @@ impl World {
 
     fn reconnect(&mut self) {
         self.client.inbox.clear();
-        let _ = self.pair.lost();
+        let _ = self.pair.drop_connection();
         self.pair.session.unload();
         while let Some(seq) = self.pair.session.missing() {
             self.pair.session.load(seq, self.store.messages[&seq].0.clone());
@@ -182,11 +182,11 @@ impl World {
     fn apply(&mut self, step: &Step) {
         match step {
             Step::Deliver(qos) => {
-                self.tried += 1;
-                let number = self.tried;
+                self.attempts += 1;
+                let number = self.attempts;
                 self.pair.deliver(*qos, &number.to_string());
                 if self.commit() {
-                    self.promised.push((number, *qos));
+                    self.accepted.push((number, *qos));
                 }
             }
             Step::Publish(qos) => {
@@ -201,12 +201,12 @@ impl World {
             Step::Handle => self.handle(),
             Step::Reconnect => self.reconnect(),
             Step::Leave => {
-                let _ = self.pair.lost();
+                let _ = self.pair.drop_connection();
                 self.pair.session.unload();
                 self.client.inbox.clear();
             }
-            Step::DieBefore => self.dies_before = true,
-            Step::Die => self.die(),
+            Step::CrashBeforeCommit => self.crashes_before_commit = true,
+            Step::Crash => self.crash(),
         }
     }
 
@@ -244,13 +244,13 @@ impl World {
 
     /// Runs without failures until nothing is left to do. Then all accepted messages must have arrived.
     fn settle(&mut self) {
-        self.dies_before = false;
+        self.crashes_before_commit = false;
         self.reconnect();
         while !self.client.inbox.is_empty() {
             self.handle();
         }
         let log = &self.client.log;
-        for (number, qos) in &self.promised {
+        for (number, qos) in &self.accepted {
             let times = log.iter().filter(|(logged, _)| logged == number).count();
             assert!(times >= 1, "{number} was promised and never came");
             assert!(times == 1 || *qos == Q1, "{number} came {times} times at QoS 2");

@@ -2,18 +2,18 @@ use super::packets::*;
 use super::*;
 
 #[test]
-fn qos_0_is_routed_and_not_answered() {
+fn qos_0_is_routed_without_ack() {
     let mut pair = Pair::v5();
     pair.feed(publish(Version::V5, Q0, 0, "x"));
-    assert_eq!(pair.asked(), ["publish t=x q0"]);
+    assert_eq!(pair.events(), ["publish t=x q0"]);
     assert_eq!(pair.sent(), Vec::<String>::new());
 }
 
 #[test]
-fn nothing_is_acknowledged_before_the_router_has_answered() {
+fn ack_waits_for_routing() {
     let mut pair = Pair::v5();
     pair.feed(publish(Version::V5, Q1, 7, "x")).feed(publish(Version::V5, Q2, 8, "y"));
-    assert_eq!(pair.asked(), ["publish t=x q1 token 1", "publish t=y q2 token 2"]);
+    assert_eq!(pair.events(), ["publish t=x q1 token 1", "publish t=y q2 token 2"]);
     assert_eq!(pair.sent(), Vec::<String>::new());
     pair.routed(1, ReasonCode::Success).routed(2, ReasonCode::Success);
     assert_eq!(pair.sent(), ["PUBACK #7", "PUBREC #8"]);
@@ -32,7 +32,7 @@ fn acks_leave_in_publish_order() {
 }
 
 #[test]
-fn received_publish_is_noted_once() {
+fn qos_2_receipt_is_recorded_once() {
     let mut pair = Pair::v5();
     pair.session.keep(true);
     for id in 1..=3 {
@@ -50,7 +50,7 @@ fn received_publish_is_noted_once() {
 }
 
 #[test]
-fn pubcomp_answers_each_pubrel_in_their_order() {
+fn pubcomps_follow_pubrel_order() {
     let mut pair = Pair::v311();
     pair.feed(publish(Version::V311, Q2, 1, "x")).feed(publish(Version::V311, Q2, 2, "y")).route_all();
     pair.feed(pubrel(2)).feed(pubrel(1));
@@ -62,52 +62,52 @@ fn repeated_qos_2_publish_is_not_routed_again() {
     let mut pair = Pair::v311();
     pair.feed(publish(Version::V311, Q2, 1, "x")).route_all().sent();
     pair.feed(publish_dup(Version::V311, Q2, 1, "x")).feed(publish(Version::V311, Q2, 1, "x"));
-    assert_eq!(pair.asked(), Vec::<String>::new(), "[MQTT-4.3.3-10]");
+    assert_eq!(pair.events(), Vec::<String>::new(), "[MQTT-4.3.3-10]");
     assert_eq!(pair.sent(), ["PUBREC #1", "PUBREC #1"]);
 }
 
 #[test]
-fn qos_2_repeated_while_routing_has_one_answer() {
+fn duplicate_during_routing_gets_one_pubrec() {
     let mut pair = Pair::v5();
     pair.feed(publish(Version::V5, Q2, 1, "x")).feed(publish_dup(Version::V5, Q2, 1, "x"));
-    assert_eq!(pair.asked(), ["publish t=x q2 token 1"]);
+    assert_eq!(pair.events(), ["publish t=x q2 token 1"]);
     pair.routed(1, ReasonCode::Success);
     assert_eq!(pair.sent(), ["PUBREC #1"]);
 }
 
 #[test]
-fn a_qos_2_publish_is_known_again_on_the_next_connection() {
+fn qos_2_duplicate_is_detected_after_reconnect() {
     let mut pair = Pair::v5();
     pair.feed(publish(Version::V5, Q2, 1, "x")).route_all();
-    pair.again();
+    pair.reconnect();
     pair.feed(publish_dup(Version::V5, Q2, 1, "x"));
-    assert_eq!(pair.asked(), Vec::<String>::new());
+    assert_eq!(pair.events(), Vec::<String>::new());
     pair.feed(pubrel(1));
     assert_eq!(pair.sent(), ["PUBREC #1", "PUBCOMP #1"]);
     pair.feed(publish(Version::V5, Q2, 1, "y"));
-    assert_eq!(pair.asked(), ["publish t=y q2 token 2"], "released, the id stands for a new message");
+    assert_eq!(pair.events(), ["publish t=y q2 token 2"], "released, the id stands for a new message");
 }
 
 #[test]
-fn qos_2_routed_over_reconnect_is_answered_on_repeat() {
+fn pending_pubrec_survives_reconnect() {
     let mut pair = Pair::v5();
-    pair.feed(publish(Version::V5, Q2, 1, "x")).asked();
-    pair.again();
+    pair.feed(publish(Version::V5, Q2, 1, "x")).events();
+    pair.reconnect();
     pair.feed(publish_dup(Version::V5, Q2, 1, "x"));
-    assert_eq!((pair.asked(), pair.sent()), (vec![], vec![]));
+    assert_eq!((pair.events(), pair.sent()), (vec![], vec![]));
     pair.routed(1, ReasonCode::Success);
     assert_eq!(pair.sent(), ["PUBREC #1"]);
 }
 
 #[test]
-fn an_answer_to_the_last_connection_is_not_given_on_this_one() {
+fn old_connection_acks_are_not_sent() {
     let mut pair = Pair::v5();
-    pair.feed(publish(Version::V5, Q1, 1, "x")).feed(publish(Version::V5, Q2, 2, "y")).asked();
-    pair.again();
+    pair.feed(publish(Version::V5, Q1, 1, "x")).feed(publish(Version::V5, Q2, 2, "y")).events();
+    pair.reconnect();
     pair.routed(1, ReasonCode::Success).routed(2, ReasonCode::Success);
     assert_eq!(pair.sent(), Vec::<String>::new());
     pair.feed(publish_dup(Version::V5, Q1, 1, "x"));
-    assert_eq!(pair.asked(), ["publish t=x q1 token 3"], "QoS 1 is at least once");
+    assert_eq!(pair.events(), ["publish t=x q1 token 3"], "QoS 1 is at least once");
 }
 
 #[test]
@@ -124,14 +124,14 @@ fn a_pubrel_of_an_unknown_id_is_answered() {
 #[test]
 fn a_refused_qos_2_message_frees_its_id() {
     let mut pair = Pair::v5();
-    pair.feed(publish(Version::V5, Q2, 1, "x")).routed(1, ReasonCode::QuotaExceeded).asked();
+    pair.feed(publish(Version::V5, Q2, 1, "x")).routed(1, ReasonCode::QuotaExceeded).events();
     assert_eq!(pair.sent(), ["PUBREC #1 0x97"]);
     pair.feed(publish(Version::V5, Q2, 1, "y"));
-    assert_eq!(pair.asked(), ["publish t=y q2 token 2"], "5.0 section 4.3.3: the exchange is over");
+    assert_eq!(pair.events(), ["publish t=y q2 token 2"], "5.0 section 4.3.3: the exchange is over");
 }
 
 #[test]
-fn version_3_is_not_told_that_a_message_was_refused() {
+fn v3_puback_hides_refusal() {
     let mut pair = Pair::v311();
     pair.feed(publish(Version::V311, Q1, 1, "x")).routed(1, ReasonCode::NotAuthorized);
     assert_eq!(pair.sent(), ["PUBACK #1"]);
@@ -140,10 +140,10 @@ fn version_3_is_not_told_that_a_message_was_refused() {
 #[test]
 fn expired_qos_2_exchange_is_completed() {
     let mut pair = Pair::v5();
-    pair.feed(publish_with(Version::V5, Q2, 1, false, "t", &[2, 0, 0, 0, 1], "x")).pass(5000).route_all();
+    pair.feed(publish_with(Version::V5, Q2, 1, false, "t", &[2, 0, 0, 0, 1], "x")).advance(5000).route_all();
     assert_eq!(pair.sent(), ["PUBREC #1"]);
-    pair.pass(5000).feed(publish_with(Version::V5, Q2, 1, true, "t", &[2, 0, 0, 0, 1], "x"));
-    assert_eq!((pair.asked(), pair.sent()), (vec![], vec!["PUBREC #1".into()]));
+    pair.advance(5000).feed(publish_with(Version::V5, Q2, 1, true, "t", &[2, 0, 0, 0, 1], "x"));
+    assert_eq!((pair.events(), pair.sent()), (vec![], vec!["PUBREC #1".into()]));
     assert_eq!(pair.feed(pubrel(1)).sent(), ["PUBCOMP #1"], "[MQTT-4.3.3-13]");
 }
 
@@ -155,9 +155,9 @@ fn qos_1_above_receive_maximum_is_a_violation() {
     for id in 1..=4 {
         pair.feed(publish(Version::V5, Q1, id, "x"));
     }
-    assert_eq!(pair.asked().len(), 4);
+    assert_eq!(pair.events().len(), 4);
     pair.feed(publish(Version::V5, Q1, 5, "x"));
-    assert_eq!(pair.asked(), [TOO_MANY]);
+    assert_eq!(pair.events(), [TOO_MANY]);
 }
 
 #[test]
@@ -166,10 +166,10 @@ fn qos_2_up_to_receive_maximum_is_accepted() {
     for id in 1..=4 {
         pair.feed(publish(Version::V5, Q2, id, "x"));
     }
-    let asked = pair.asked();
+    let asked = pair.events();
     assert!(asked.iter().all(|line| line.starts_with("publish")), "{asked:?}: each counts once");
     pair.feed(publish(Version::V5, Q2, 5, "x"));
-    assert_eq!(pair.asked(), [TOO_MANY]);
+    assert_eq!(pair.events(), [TOO_MANY]);
 }
 
 #[test]
@@ -179,9 +179,9 @@ fn a_qos_2_message_counts_until_pubcomp() {
         pair.feed(publish(Version::V5, Q2, id, "x")).route_all();
     }
     pair.feed(pubrel(2)).feed(publish(Version::V5, Q1, 9, "y"));
-    assert_eq!(pair.asked(), ["publish t=y q1 token 5"], "PUBCOMP made room");
+    assert_eq!(pair.events(), ["publish t=y q1 token 5"], "PUBCOMP made room");
     pair.feed(publish(Version::V5, Q1, 10, "y"));
-    assert_eq!(pair.asked(), [TOO_MANY]);
+    assert_eq!(pair.events(), [TOO_MANY]);
 }
 
 #[test]
@@ -190,20 +190,20 @@ fn qos_0_and_repetitions_do_not_count_against_receive_maximum() {
     for id in 1..=4 {
         pair.feed(publish(Version::V5, Q2, id, "x"));
     }
-    pair.asked();
+    pair.events();
     pair.feed(publish(Version::V5, Q0, 0, "z")).feed(publish_dup(Version::V5, Q2, 3, "x"));
-    assert_eq!(pair.asked(), ["publish t=z q0"]);
+    assert_eq!(pair.events(), ["publish t=z q0"]);
 }
 
 #[test]
-fn unreleased_ids_of_earlier_connection_do_not_count() {
+fn receive_quota_resets_on_reconnect() {
     let mut pair = Pair::v5();
     for id in 1..=4 {
         pair.feed(publish(Version::V5, Q2, id, "x")).route_all();
     }
-    pair.again();
+    pair.reconnect();
     pair.feed(publish(Version::V5, Q1, 9, "y"));
-    assert_eq!(pair.asked(), ["publish t=y q1 token 5"], "5.0 section 4.9: the quota begins anew");
+    assert_eq!(pair.events(), ["publish t=y q1 token 5"], "5.0 section 4.9: the quota begins anew");
 }
 
 #[test]
@@ -215,13 +215,13 @@ fn v3_client_is_paused_at_receive_maximum() {
     assert!(!pair.session.owes_too_many());
     pair.feed(publish(Version::V311, Q1, 4, "x")).feed(publish(Version::V311, Q1, 5, "x"));
     assert!(pair.session.owes_too_many());
-    assert_eq!(pair.asked().len(), 5);
+    assert_eq!(pair.events().len(), 5);
     pair.routed(1, ReasonCode::Success).routed(2, ReasonCode::Success);
     assert!(!pair.session.owes_too_many());
 }
 
 #[test]
-fn subscribes_without_an_answer_stop_the_reading_too() {
+fn pending_subacks_pause_reading() {
     let mut pair = Pair::v5();
     for id in 1..=4 {
         pair.feed(subscribe(Version::V5, id, 0, &[("a", 0)]));
@@ -232,28 +232,28 @@ fn subscribes_without_an_answer_stop_the_reading_too() {
 }
 
 #[test]
-fn an_alias_stands_for_its_topic_until_the_connection_ends() {
+fn client_alias_lasts_for_one_connection() {
     let (mut pair, alias) = (Pair::v5(), [35, 0, 2]);
     pair.feed(publish_with(Version::V5, Q0, 0, false, "long/topic", &alias, "x"));
     pair.feed(publish_with(Version::V5, Q0, 0, false, "", &alias, "y"));
-    assert_eq!(pair.asked(), ["publish long/topic=x q0", "publish long/topic=y q0"]);
+    assert_eq!(pair.events(), ["publish long/topic=x q0", "publish long/topic=y q0"]);
     pair.feed(publish_with(Version::V5, Q0, 0, false, "other", &alias, "x"));
     pair.feed(publish_with(Version::V5, Q0, 0, false, "", &alias, "y"));
-    assert_eq!(pair.asked(), ["publish other=x q0", "publish other=y q0"], "set again");
-    pair.again();
+    assert_eq!(pair.events(), ["publish other=x q0", "publish other=y q0"], "set again");
+    pair.reconnect();
     pair.feed(publish_with(Version::V5, Q0, 0, false, "", &alias, "z"));
-    assert_eq!(pair.asked(), ["close Violation(TopicAliasUnknown)"]);
+    assert_eq!(pair.events(), ["close Violation(TopicAliasUnknown)"]);
 }
 
 #[test]
 fn an_alias_above_the_maximum_is_a_violation() {
     let mut pair = Pair::v5();
     pair.feed(publish_with(Version::V5, Q0, 0, false, "t", &[35, 0, 3], "x"));
-    assert_eq!(pair.asked(), ["close Violation(TopicAliasTooLarge)"]);
+    assert_eq!(pair.events(), ["close Violation(TopicAliasTooLarge)"]);
 }
 
 #[test]
-fn what_concerns_client_and_server_alone_is_not_passed_on() {
+fn alias_and_expiry_properties_are_stripped() {
     let mut pair = Pair::v5();
     let properties = [&[35, 0, 1][..], &[1, 1], &[2, 0, 0, 0, 9], &[3, 0, 1, b'c'], &[38, 0, 1, b'k', 0, 1, b'v']];
     pair.feed(publish_with(Version::V5, Q0, 0, false, "t", &properties.concat(), "x"));
@@ -264,7 +264,7 @@ fn what_concerns_client_and_server_alone_is_not_passed_on() {
 
 #[test]
 fn a_second_connect_is_a_protocol_error() {
-    assert_eq!(codec::frame(&[0x10, 0], Some(Version::V5), &DECODE), Err(Violation::SecondConnect));
+    assert_eq!(codec::frame(&[0x10, 0], Some(Version::V5), &DECODE_LIMITS), Err(Violation::SecondConnect));
 }
 
 #[test]
@@ -275,8 +275,8 @@ fn a_ping_is_answered_with_a_pong() {
 }
 
 #[test]
-fn without_a_connection_nothing_is_handled() {
+fn detached_session_ignores_packets() {
     let mut pair = Pair::new(Version::V5);
     pair.feed(publish(Version::V5, Q1, 1, "x")).feed(pingreq());
-    assert_eq!((pair.asked(), pair.sent()), (vec![], vec![]));
+    assert_eq!((pair.events(), pair.sent()), (vec![], vec![]));
 }

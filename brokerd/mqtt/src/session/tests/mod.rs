@@ -3,11 +3,9 @@
 #![allow(clippy::unwrap_used, clippy::expect_used)]
 
 mod aliases;
-mod answers;
 mod authenticating;
 mod crashes;
 mod inbound;
-mod keeping;
 mod lines;
 mod model;
 mod negotiating;
@@ -15,9 +13,11 @@ mod outbound;
 mod packets;
 mod priorities;
 mod queueing;
+mod reason_strings;
 mod resuming;
-mod standing;
 mod subscribing;
+mod subscription_table;
+mod timeouts;
 mod wills;
 mod wire;
 
@@ -65,7 +65,7 @@ fn limits() -> SessionLimits {
     }
 }
 
-const DECODE: Limits = Limits {
+const DECODE_LIMITS: Limits = Limits {
     max_packet_size: 10_000,
     max_topic_len: 100,
     max_filter_len: 100,
@@ -111,13 +111,13 @@ impl Pair {
     }
 
     fn attach_bytes(&mut self, connect: &[u8]) {
-        let decoded = codec::decode_connect(connect, &DECODE).expect("a CONNECT that is valid");
+        let decoded = codec::decode_connect(connect, &DECODE_LIMITS).expect("a CONNECT that is valid");
         let mut negotiated = negotiate(&decoded, &self.server, || "made-up".into()).expect("terms that suit");
         self.version = negotiated.version;
         self.session.attach(&mut negotiated, &self.limits, self.now, &mut self.out);
     }
 
-    fn lost(&mut self) -> Option<String> {
+    fn drop_connection(&mut self) -> Option<String> {
         self.detach(Closing::Lost)
     }
 
@@ -126,18 +126,18 @@ impl Pair {
         self.session.detach(closing, self.now).map(|message| wire::message(&message, self.now))
     }
 
-    fn again(&mut self) {
-        let _ = self.lost();
+    fn reconnect(&mut self) {
+        let _ = self.drop_connection();
         self.attach(Connect::kept(self.version));
     }
 
     fn feed(&mut self, bytes: impl AsRef<[u8]>) -> &mut Self {
         let mut bytes = bytes.as_ref();
         while !bytes.is_empty() {
-            let Ok(codec::Framed::Packet { len }) = codec::frame(bytes, Some(self.version), &DECODE) else {
+            let Ok(codec::Framed::Packet { len }) = codec::frame(bytes, Some(self.version), &DECODE_LIMITS) else {
                 panic!("the test's own packet has no frame: {bytes:02x?}");
             };
-            let packet = codec::decode(self.version, &bytes[..len], &DECODE).expect("a packet that is valid");
+            let packet = codec::decode(self.version, &bytes[..len], &DECODE_LIMITS).expect("a packet that is valid");
             self.session.packet(packet, &self.limits, self.now, &mut self.out);
             bytes = &bytes[len..];
         }
@@ -148,7 +148,7 @@ impl Pair {
         lines::lines(self.version, &std::mem::take(&mut self.out.wire))
     }
 
-    fn asked(&mut self) -> Vec<String> {
+    fn events(&mut self) -> Vec<String> {
         let now = self.now;
         std::mem::take(&mut self.out.events).iter().map(|event| wire::event(event, now)).collect()
     }
@@ -195,7 +195,7 @@ impl Pair {
         self
     }
 
-    fn pass(&mut self, millis: u64) -> &mut Self {
+    fn advance(&mut self, millis: u64) -> &mut Self {
         self.now = self.now.after_millis(millis);
         self
     }

@@ -22,15 +22,15 @@ enum Step {
         expires: bool,
     },
     /// An acknowledgement, usually with an unknown identifier or of the wrong type.
-    Stray(u8, u16),
+    StrayAck(u8, u16),
     /// The correct next acknowledgement of a message in flight.
     Acknowledge {
         which: usize,
         is_refused: bool,
     },
     Flush,
-    Pass(u64),
-    Lose,
+    Advance(u64),
+    DropConnection,
     Attach {
         is_v5: bool,
         window: u16,
@@ -44,27 +44,27 @@ fn step() -> impl Strategy<Value = Step> {
         2 => (1..6_u16).prop_map(Step::Release),
         5 => (any::<usize>(), prop::bool::weighted(0.2)).prop_map(|(which, is_refused)| Step::Route { which, is_refused }),
         6 => (qos(), prop::bool::weighted(0.2)).prop_map(|(qos, expires)| Step::Deliver { qos, expires }),
-        2 => (0..4_u8, 1..30_u16).prop_map(|(kind, id)| Step::Stray(kind, id)),
+        2 => (0..4_u8, 1..30_u16).prop_map(|(kind, id)| Step::StrayAck(kind, id)),
         5 => (any::<usize>(), prop::bool::weighted(0.1))
             .prop_map(|(which, is_refused)| Step::Acknowledge { which, is_refused }),
         3 => Just(Step::Flush),
-        1 => (1..3000_u64).prop_map(Step::Pass),
-        1 => Just(Step::Lose),
+        1 => (1..3000_u64).prop_map(Step::Advance),
+        1 => Just(Step::DropConnection),
         2 => (any::<bool>(), 1..4_u16).prop_map(|(is_v5, window)| Step::Attach { is_v5, window }),
     ]
 }
 
 /// A publication at the router, and whether this connection waits for its acknowledgement.
-struct Owed {
+struct PendingAck {
     token: u64,
     id: u16,
     qos: Qos,
     answer: Option<bool>,
-    is_asked: bool,
+    is_awaited: bool,
 }
 
 /// The client's state for one of our packet identifiers.
-struct Held {
+struct Unacked {
     number: u32,
     qos: Qos,
     is_received: bool,
@@ -78,19 +78,19 @@ struct World {
     pair: Pair,
     is_attached: bool,
     window: usize,
-    seen: usize,
+    wire_offset: usize,
     /// The payload of each message is its number.
     delivered: u32,
     newest: Option<u32>,
-    again: Option<u32>,
-    flight: BTreeMap<u16, Held>,
+    last_resent: Option<u32>,
+    in_flight: BTreeMap<u16, Unacked>,
     sent_qos0: u64,
     acked: u64,
     dropped: u64,
-    owed: VecDeque<Owed>,
+    pending_acks: VecDeque<PendingAck>,
     exchanges: BTreeSet<u16>,
-    carried: usize,
-    answers: Vec<String>,
+    carried_over: usize,
+    expected_acks: Vec<String>,
 }
 
 impl World {
@@ -103,18 +103,18 @@ impl World {
             pair,
             is_attached: true,
             window: 3,
-            seen: 0,
+            wire_offset: 0,
             delivered: 0,
             newest: None,
-            again: None,
-            flight: BTreeMap::new(),
+            last_resent: None,
+            in_flight: BTreeMap::new(),
             sent_qos0: 0,
             acked: 0,
             dropped: 0,
-            owed: VecDeque::new(),
+            pending_acks: VecDeque::new(),
             exchanges: BTreeSet::new(),
-            carried: 0,
-            answers: Vec::new(),
+            carried_over: 0,
+            expected_acks: Vec::new(),
         }
     }
 
@@ -122,8 +122,8 @@ impl World {
         match *step {
             Step::Publish(qos, id) if self.is_attached => self.publish(qos, id),
             Step::Release(id) if self.is_attached => self.release(id),
-            Step::Route { which, is_refused } if !self.owed.is_empty() => {
-                let owed = &self.owed[which % self.owed.len()];
+            Step::Route { which, is_refused } if !self.pending_acks.is_empty() => {
+                let owed = &self.pending_acks[which % self.pending_acks.len()];
                 let reason = if is_refused { ReasonCode::QuotaExceeded } else { ReasonCode::Success };
                 let token = owed.token;
                 self.pair.routed(token, reason);
@@ -135,17 +135,17 @@ impl World {
                 self.delivered += 1;
                 self.pair.deliver_message(qos, message);
             }
-            Step::Stray(kind, id) if self.is_attached => self.stray(kind, id),
-            Step::Acknowledge { which, is_refused } if self.is_attached && !self.flight.is_empty() => {
+            Step::StrayAck(kind, id) if self.is_attached => self.stray_ack(kind, id),
+            Step::Acknowledge { which, is_refused } if self.is_attached && !self.in_flight.is_empty() => {
                 self.acknowledge(which, is_refused);
             }
             Step::Flush if self.is_attached => {
                 self.pair.out.wire.clear();
-                self.seen = 0;
+                self.wire_offset = 0;
                 self.pair.pump();
             }
-            Step::Pass(millis) => drop(self.pair.pass(millis)),
-            Step::Lose if self.is_attached => self.lose(Closing::Lost),
+            Step::Advance(millis) => drop(self.pair.advance(millis)),
+            Step::DropConnection if self.is_attached => self.close(Closing::Lost),
             Step::Attach { is_v5, window } if !self.is_attached => self.attach(is_v5, window),
             _ => {}
         }
@@ -154,24 +154,24 @@ impl World {
     fn publish(&mut self, qos: Qos, id: u16) {
         let version = self.pair.version;
         self.pair.feed(publish(version, qos, id, "x"));
-        let events = self.pair.asked();
+        let events = self.pair.events();
         let is_known = qos == Q2 && self.exchanges.contains(&id);
-        let unfinished = self.owed.iter().filter(|owed| owed.qos == Q1).count() + self.exchanges.len();
+        let unfinished = self.pending_acks.iter().filter(|owed| owed.qos == Q1).count() + self.exchanges.len();
         if is_known {
             assert_eq!(events, Vec::<String>::new(), "a QoS 2 message is routed once");
-            match self.owed.iter_mut().find(|owed| owed.id == id && owed.qos == Q2) {
-                Some(owed) => owed.is_asked = true,
-                None => self.answers.push(format!("PUBREC #{id}")),
+            match self.pending_acks.iter_mut().find(|owed| owed.id == id && owed.qos == Q2) {
+                Some(owed) => owed.is_awaited = true,
+                None => self.expected_acks.push(format!("PUBREC #{id}")),
             }
         } else if qos == Q0 {
             assert_eq!(events, ["publish t=x q0"]);
-        } else if version == Version::V5 && unfinished >= 4 + self.carried {
+        } else if version == Version::V5 && unfinished >= 4 + self.carried_over {
             assert_eq!(events, ["close Violation(ReceiveMaximumExceeded)"]);
-            self.lose(Closing::Violation(Violation::ReceiveMaximumExceeded));
+            self.close(Closing::Violation(Violation::ReceiveMaximumExceeded));
         } else {
             let token = events[0].rsplit(' ').next().unwrap().parse().unwrap();
             assert_eq!(events, [format!("publish t=x q{} token {token}", qos as u8)]);
-            self.owed.push_back(Owed { token, id, qos, answer: None, is_asked: true });
+            self.pending_acks.push_back(PendingAck { token, id, qos, answer: None, is_awaited: true });
             if qos == Q2 {
                 self.exchanges.insert(id);
             }
@@ -180,53 +180,53 @@ impl World {
 
     fn release(&mut self, id: u16) {
         self.pair.feed(pubrel(id));
-        if self.owed.iter().any(|owed| owed.id == id && owed.qos == Q2) {
-            assert_eq!(self.pair.asked(), ["close Violation(AckOutOfTurn)"], "its PUBREC was not sent yet");
-            return self.lose(Closing::Violation(Violation::AckOutOfTurn));
+        if self.pending_acks.iter().any(|owed| owed.id == id && owed.qos == Q2) {
+            assert_eq!(self.pair.events(), ["close Violation(AckOutOfTurn)"], "its PUBREC was not sent yet");
+            return self.close(Closing::Violation(Violation::AckOutOfTurn));
         }
         let is_unknown = !self.exchanges.remove(&id) && self.pair.version == Version::V5;
-        self.answers.push(format!("PUBCOMP #{id}{}", if is_unknown { " 0x92" } else { "" }));
+        self.expected_acks.push(format!("PUBCOMP #{id}{}", if is_unknown { " 0x92" } else { "" }));
     }
 
     fn route(&mut self, token: u64, is_refused: bool) {
-        let owed = self.owed.iter_mut().find(|owed| owed.token == token).unwrap();
+        let owed = self.pending_acks.iter_mut().find(|owed| owed.token == token).unwrap();
         owed.answer = Some(is_refused);
-        while let Some(is_refused) = self.owed.front().and_then(|owed| owed.answer) {
-            let owed = self.owed.pop_front().unwrap();
+        while let Some(is_refused) = self.pending_acks.front().and_then(|owed| owed.answer) {
+            let owed = self.pending_acks.pop_front().unwrap();
             if owed.qos == Q2 && is_refused {
                 self.exchanges.remove(&owed.id);
             }
-            if self.is_attached && owed.is_asked {
+            if self.is_attached && owed.is_awaited {
                 let name = if owed.qos == Q2 { "PUBREC" } else { "PUBACK" };
                 let code = if is_refused && self.pair.version == Version::V5 { " 0x97" } else { "" };
-                self.answers.push(format!("{name} #{}{code}", owed.id));
+                self.expected_acks.push(format!("{name} #{}{code}", owed.id));
             }
         }
     }
 
-    fn stray(&mut self, kind: u8, id: u16) {
-        let (packet, suits) = match (kind, self.flight.get(&id)) {
+    fn stray_ack(&mut self, kind: u8, id: u16) {
+        let (packet, suits) = match (kind, self.in_flight.get(&id)) {
             (0, held) => (puback(id), held.is_some_and(|held| held.qos == Q1)),
             (1, held) => (pubrec(id), held.is_some_and(|held| held.qos == Q2)),
             (2, held) => (pubcomp(id), held.is_some_and(|held| held.is_received)),
             (_, _) => (pingreq(), true),
         };
         self.pair.feed(packet);
-        if !suits && self.flight.contains_key(&id) {
-            assert_eq!(self.pair.asked(), ["close Violation(AckOutOfTurn)"]);
-            return self.lose(Closing::Violation(Violation::AckOutOfTurn));
+        if !suits && self.in_flight.contains_key(&id) {
+            assert_eq!(self.pair.events(), ["close Violation(AckOutOfTurn)"]);
+            return self.close(Closing::Violation(Violation::AckOutOfTurn));
         }
         match kind {
-            0 | 2 if suits => drop(self.flight.remove(&id)),
-            1 if suits => self.flight.get_mut(&id).unwrap().is_received = true,
+            0 | 2 if suits => drop(self.in_flight.remove(&id)),
+            1 if suits => self.in_flight.get_mut(&id).unwrap().is_received = true,
             _ => {}
         }
     }
 
     fn acknowledge(&mut self, which: usize, is_refused: bool) {
-        let ids: Vec<u16> = self.flight.keys().copied().collect();
+        let ids: Vec<u16> = self.in_flight.keys().copied().collect();
         let id = ids[which % ids.len()];
-        let held = self.flight.get_mut(&id).unwrap();
+        let held = self.in_flight.get_mut(&id).unwrap();
         let refuses = is_refused && self.pair.version == Version::V5;
         let code = |ack: Vec<u8>| if refuses { refused(ack, 0x97) } else { ack };
         let (packet, is_over) = match (held.qos, held.is_received) {
@@ -236,18 +236,18 @@ impl World {
         };
         held.is_received = !is_over;
         if is_over {
-            self.flight.remove(&id);
+            self.in_flight.remove(&id);
         }
         self.pair.feed(packet);
     }
 
-    fn lose(&mut self, closing: Closing) {
-        self.look(); // reads the output before the end
+    fn close(&mut self, closing: Closing) {
+        self.check_output(); // reads the output before the end
         self.pair.detach(closing);
         self.is_attached = false;
-        self.seen = 0;
-        self.owed.retain_mut(|owed| {
-            owed.is_asked = false;
+        self.wire_offset = 0;
+        self.pending_acks.retain_mut(|owed| {
+            owed.is_awaited = false;
             owed.qos == Q2
         });
     }
@@ -255,71 +255,75 @@ impl World {
     fn attach(&mut self, is_v5: bool, window: u16) {
         let connect =
             if is_v5 { Connect::kept(Version::V5).receive_maximum(window) } else { Connect::new(Version::V311) };
-        (self.is_attached, self.again, self.carried) = (true, None, self.exchanges.len());
+        (self.is_attached, self.last_resent, self.carried_over) = (true, None, self.exchanges.len());
         self.window = if is_v5 { window.into() } else { 3 };
-        self.flight.values_mut().for_each(|held| (held.is_sent, held.is_counted) = (false, false));
+        self.in_flight.values_mut().for_each(|held| (held.is_sent, held.is_counted) = (false, false));
         self.pair.attach(connect);
     }
 
-    fn look(&mut self) {
-        let lines = super::lines::lines(self.pair.version, &self.pair.out.wire[self.seen..]);
-        self.seen = self.pair.out.wire.len();
+    fn check_output(&mut self) {
+        let lines = super::lines::lines(self.pair.version, &self.pair.out.wire[self.wire_offset..]);
+        self.wire_offset = self.pair.out.wire.len();
         assert!(self.is_attached || lines.is_empty(), "{lines:?} while the client is away");
         let is_answer = |line: &&String| !line.starts_with("PUBLISH") && !line.starts_with("PUBREL");
         let answers: Vec<&String> = lines.iter().filter(is_answer).filter(|line| *line != "PINGRESP").collect();
-        assert_eq!(answers, self.answers.iter().collect::<Vec<_>>(), "acknowledgements, in order");
-        self.answers.clear();
+        assert_eq!(answers, self.expected_acks.iter().collect::<Vec<_>>(), "acknowledgements, in order");
+        self.expected_acks.clear();
         for line in &lines {
             match super::lines::payload_of(line) {
-                Some(payload) => self.publication(line, payload.parse().unwrap()),
+                Some(payload) => self.check_publish(line, payload.parse().unwrap()),
                 None if line.starts_with("PUBREL") && !line.ends_with("0x92") => self.pubrel(line),
                 None => {}
             }
         }
     }
 
-    fn publication(&mut self, line: &str, number: u32) {
+    fn check_publish(&mut self, line: &str, number: u32) {
         let Some(id) = lines::id_of(line) else {
             self.sent_qos0 += 1;
-            return self.in_order(line, number);
+            return self.check_order(line, number);
         };
         if line.contains("dup") {
-            let held = self.flight.get_mut(&id).unwrap_or_else(|| panic!("{line} is not in flight"));
+            let held = self.in_flight.get_mut(&id).unwrap_or_else(|| panic!("{line} is not in flight"));
             assert!(held.number == number && !held.is_sent && !held.is_received, "{line} again, for {}", held.number);
-            assert!(self.again.is_none_or(|last| last < number), "{line} after {:?}: first order", self.again);
+            assert!(
+                self.last_resent.is_none_or(|last| last < number),
+                "{line} after {:?}: first order",
+                self.last_resent
+            );
             (held.is_sent, held.is_counted) = (true, true);
-            self.again = Some(number);
+            self.last_resent = Some(number);
         } else {
-            let waits = self.flight.values().filter(|held| !held.is_sent).count();
+            let waits = self.in_flight.values().filter(|held| !held.is_sent).count();
             assert_eq!(waits, 0, "{line} before what goes out again");
             let qos = if line.contains(" q2") { Q2 } else { Q1 };
-            let held = Held { number, qos, is_received: false, is_sent: true, is_counted: true };
-            assert!(self.flight.insert(id, held).is_none(), "{line} takes an id in flight");
-            self.in_order(line, number);
+            let held = Unacked { number, qos, is_received: false, is_sent: true, is_counted: true };
+            assert!(self.in_flight.insert(id, held).is_none(), "{line} takes an id in flight");
+            self.check_order(line, number);
         }
-        let open = self.flight.values().filter(|held| held.is_counted).count();
+        let open = self.in_flight.values().filter(|held| held.is_counted).count();
         assert!(open <= self.window, "{line} is beyond the window of {}", self.window);
     }
 
     fn pubrel(&mut self, line: &str) {
         // A 3.x client cannot distinguish the PUBREL for an unknown PUBREC from others.
-        if let Some(held) = lines::id_of(line).and_then(|id| self.flight.get_mut(&id)) {
+        if let Some(held) = lines::id_of(line).and_then(|id| self.in_flight.get_mut(&id)) {
             held.is_sent |= held.is_received;
         }
     }
 
-    fn in_order(&mut self, line: &str, number: u32) {
+    fn check_order(&mut self, line: &str, number: u32) {
         assert!(self.newest.is_none_or(|newest| newest < number), "{line} after {:?}: order", self.newest);
         self.newest = Some(number);
     }
 
     fn check(&mut self) {
-        self.look();
+        self.check_output();
         let tally = self.pair.tally();
         self.acked += tally.acked;
         self.dropped += tally.queue_full + tally.qos0_away + tally.too_large + tally.expired;
         let (in_flight, awaiting, queued, bytes) = self.pair.session.depths();
-        assert_eq!(in_flight, self.flight.len(), "in flight");
+        assert_eq!(in_flight, self.in_flight.len(), "in flight");
         assert_eq!(awaiting, self.exchanges.len(), "exchanges of the client");
         assert!(queued <= 4 && bytes <= 600, "{queued} messages, {bytes} bytes queued");
         assert!((queued == 0) == (bytes == 0));
@@ -333,7 +337,7 @@ proptest! {
     #![proptest_config(ProptestConfig { failure_persistence: None, ..ProptestConfig::default() })]
 
     #[test]
-    fn a_session_keeps_its_promises_whatever_happens(steps in prop::collection::vec(step(), 1..120)) {
+    fn session_matches_model(steps in prop::collection::vec(step(), 1..120)) {
         let mut world = World::new();
         for step in &steps {
             world.apply(step);

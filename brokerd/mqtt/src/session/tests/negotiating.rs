@@ -2,16 +2,16 @@ use super::packets::*;
 use super::*;
 use crate::codec::ConnAck;
 
-fn settle(connect: &Connect, server: &ServerLimits) -> Result<Negotiated, ReasonCode> {
+fn negotiate_with(connect: &Connect, server: &ServerLimits) -> Result<Negotiated, ReasonCode> {
     let bytes = connect.bytes();
-    negotiate(&codec::decode_connect(&bytes, &DECODE).unwrap(), server, || "made-up".into())
+    negotiate(&codec::decode_connect(&bytes, &DECODE_LIMITS).unwrap(), server, || "made-up".into())
 }
 
 #[test]
-fn connack_says_what_differs_from_the_defaults() {
+fn connack_states_non_default_values() {
     let connect = Connect { client_id: "", keep_alive: 90, ..Connect::new(Version::V5).expiry(5000) };
     let server = ServerLimits { max_keep_alive: 60, ..server() };
-    let terms = settle(&connect, &server).unwrap();
+    let terms = negotiate_with(&connect, &server).unwrap();
     let connack = terms.connack(true);
     assert_eq!(connack.assigned_client_id, Some("made-up"));
     assert_eq!(connack.server_keep_alive, Some(60));
@@ -23,10 +23,10 @@ fn connack_says_what_differs_from_the_defaults() {
 }
 
 #[test]
-fn connack_leaves_out_what_is_as_asked() {
+fn connack_omits_unchanged_values() {
     let connect = Connect { keep_alive: 50, ..Connect::kept(Version::V5) };
     let server = ServerLimits { max_keep_alive: 60, receive_maximum: u16::MAX, topic_alias_maximum: 0, ..server() };
-    let terms = settle(&connect, &server).unwrap();
+    let terms = negotiate_with(&connect, &server).unwrap();
     let connack = terms.connack(false);
     assert_eq!((connack.assigned_client_id, connack.server_keep_alive), (None, None));
     assert_eq!((connack.session_expiry, connack.receive_maximum, connack.topic_alias_maximum), (None, None, None));
@@ -44,54 +44,61 @@ fn maximum_packet_size_is_stated_if_lower() {
         (u32::MAX, None),
     ] {
         let server = ServerLimits { max_packet_size: limit, ..server() };
-        let terms = settle(&Connect::new(Version::V5), &server).unwrap();
+        let terms = negotiate_with(&Connect::new(Version::V5), &server).unwrap();
         assert_eq!(terms.connack(false).maximum_packet_size, stated, "{limit}");
     }
 }
 
 #[test]
-fn a_keep_alive_that_cannot_be_told_is_not_lowered() {
+fn keep_alive_is_capped_only_in_v5() {
     let server = ServerLimits { max_keep_alive: 60, ..server() };
     for (version, asked, granted) in
         [(Version::V5, 600, 60), (Version::V5, 0, 60), (Version::V311, 600, 600), (Version::V311, 0, 0)]
     {
         let connect = Connect { keep_alive: asked, ..Connect::new(version) };
-        assert_eq!(settle(&connect, &server).unwrap().keep_alive, granted, "{version:?} {asked} [MQTT-3.1.2-22]");
+        assert_eq!(
+            negotiate_with(&connect, &server).unwrap().keep_alive,
+            granted,
+            "{version:?} {asked} [MQTT-3.1.2-22]"
+        );
     }
 }
 
 #[test]
-fn the_window_is_the_smaller_of_both_and_never_0() {
+fn window_is_minimum_of_both_limits() {
     for (maximum, window) in [(1, 1), (3, 3), (9, 3)] {
-        let terms = settle(&Connect::new(Version::V5).receive_maximum(maximum), &server()).unwrap();
+        let terms = negotiate_with(&Connect::new(Version::V5).receive_maximum(maximum), &server()).unwrap();
         assert_eq!(terms.window, window);
     }
-    assert_eq!(settle(&Connect::new(Version::V311), &server()).unwrap().window, 3);
+    assert_eq!(negotiate_with(&Connect::new(Version::V311), &server()).unwrap().window, 3);
 }
 
 #[test]
 fn connack_has_authentication_data() {
     let connect = Connect::new(Version::V5).property(21, &[0, 1, b'm']);
-    let mut terms = settle(&connect, &server()).unwrap();
+    let mut terms = negotiate_with(&connect, &server()).unwrap();
     assert_eq!(
         (terms.connack(false).authentication_method, terms.connack(false).authentication_data),
         (Some("m"), None)
     );
     terms.authentication_data = Some(Box::from(*b"bye"));
     assert_eq!(terms.connack(false).authentication_data, Some(&b"bye"[..]));
-    assert_eq!(settle(&Connect::new(Version::V5), &server()).unwrap().connack(false).authentication_method, None);
+    assert_eq!(
+        negotiate_with(&Connect::new(Version::V5), &server()).unwrap().connack(false).authentication_method,
+        None
+    );
 }
 
 #[test]
-fn a_client_id_that_is_too_long_is_refused() {
+fn long_client_id_is_refused() {
     let server = ServerLimits { max_client_id_len: 5, ..server() };
-    assert_eq!(settle(&Connect::new(Version::V5), &server), Err(ReasonCode::ClientIdentifierNotValid));
+    assert_eq!(negotiate_with(&Connect::new(Version::V5), &server), Err(ReasonCode::ClientIdentifierNotValid));
 }
 
 #[test]
-fn version_3_1_1_with_a_clean_session_may_leave_its_id_out() {
+fn v311_clean_session_gets_assigned_id() {
     let connect = Connect { client_id: "", clean: true, ..Connect::new(Version::V311) };
-    let terms = settle(&connect, &server()).unwrap();
+    let terms = negotiate_with(&connect, &server()).unwrap();
     assert_eq!((&*terms.client_id, terms.is_assigned, terms.our_alias_maximum), ("made-up", true, 0));
 }
 
@@ -104,7 +111,7 @@ fn connack_states_only_missing_features() {
         let booleans = [retain_available, wildcard_available, subscription_ids_available, shared_available];
         (connack.maximum_qos, booleans)
     };
-    let all = settle(&Connect::new(Version::V5), &server()).unwrap();
+    let all = negotiate_with(&Connect::new(Version::V5), &server()).unwrap();
     assert_eq!(states(&all), (None, [None; 4]));
     let capabilities = Capabilities {
         max_qos: Q1,
@@ -115,20 +122,20 @@ fn connack_states_only_missing_features() {
         exclusive: false,
     };
     let few = ServerLimits { capabilities, ..server() };
-    let terms = settle(&Connect::new(Version::V5), &few).unwrap();
+    let terms = negotiate_with(&Connect::new(Version::V5), &few).unwrap();
     assert_eq!(states(&terms), (Some(Q1), [Some(false); 4]));
-    let terms = settle(&Connect::new(Version::V311), &few).unwrap();
+    let terms = negotiate_with(&Connect::new(Version::V311), &few).unwrap();
     assert_eq!(states(&terms), (None, [None; 4]), "3.x has no word for it");
 }
 
 #[test]
-fn a_will_that_could_not_be_published_is_refused_at_connect() {
+fn unsupported_will_is_refused_at_connect() {
     let with_will = |capabilities, retain| {
         let mut connect = Connect::new(Version::V5).will(0);
         if let Some(will) = &mut connect.will {
             will.2 = retain;
         }
-        settle(&connect, &ServerLimits { capabilities, ..server() }).map(|terms| terms.will_qos())
+        negotiate_with(&connect, &ServerLimits { capabilities, ..server() }).map(|terms| terms.will_qos())
     };
     let low = Capabilities { max_qos: Q0, ..Capabilities::default() };
     assert_eq!(with_will(low, false), Err(ReasonCode::QosNotSupported), "[MQTT-3.2.2-12]");
@@ -138,9 +145,9 @@ fn a_will_that_could_not_be_published_is_refused_at_connect() {
 }
 
 #[test]
-fn response_information_is_for_those_who_ask() {
+fn response_information_is_sent_on_request() {
     let server = ServerLimits { response_information: Some("reply/".into()), ..server() };
-    let given = |connect: Connect| settle(&connect, &server).unwrap().response_information;
+    let given = |connect: Connect| negotiate_with(&connect, &server).unwrap().response_information;
     assert_eq!(given(Connect::new(Version::V5).property(25, &[1])).as_deref(), Some("reply/"));
     assert_eq!(given(Connect::new(Version::V5)), None);
     assert_eq!(given(Connect::new(Version::V311)), None);

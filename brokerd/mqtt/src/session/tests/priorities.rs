@@ -31,34 +31,34 @@ fn offer(pair: &mut Pair, topic: &str, payload: &str) {
     pair.deliver_message(Q1, Message::new(topic, &[], payload.as_bytes()));
 }
 
-fn away(others_first: bool) -> Pair {
+fn offline(others_first: bool) -> Pair {
     let mut pair = Pair::v5();
     pair.limits.queue.priorities = priorities(others_first);
-    let _ = pair.lost();
+    let _ = pair.drop_connection();
     pair
 }
 
-fn back(pair: &mut Pair) -> Vec<String> {
+fn reconnect(pair: &mut Pair) -> Vec<String> {
     pair.server.max_inflight = 100;
     pair.attach(Connect::kept(Version::V5));
     payloads(pair)
 }
 
 #[test]
-fn higher_priorities_leave_first_and_each_keeps_its_order() {
+fn higher_priorities_are_sent_first() {
     for (others_first, wanted) in [(false, ["c", "e", "b", "a", "d"]), (true, ["a", "d", "c", "e", "b"])] {
-        let mut pair = away(others_first);
+        let mut pair = offline(others_first);
         let topics = ["plain", "log/a", "alarm/fire", "other", "alarm/fire"];
         for (topic, payload) in topics.iter().zip(["a", "b", "c", "d", "e"]) {
             offer(&mut pair, topic, payload);
         }
-        assert_eq!(back(&mut pair), wanted, "others first: {others_first}");
+        assert_eq!(reconnect(&mut pair), wanted, "others first: {others_first}");
     }
 }
 
 #[test]
 fn full_queue_drops_lowest_priority_first() {
-    let mut pair = away(false);
+    let mut pair = offline(false);
     for (topic, payload) in [("log/a", "a"), ("log/a", "b"), ("alarm/door", "c"), ("alarm/fire", "d"), ("plain", "e")] {
         offer(&mut pair, topic, payload);
     }
@@ -66,7 +66,7 @@ fn full_queue_drops_lowest_priority_first() {
     offer(&mut pair, "alarm/door", "g"); // replaces a
     offer(&mut pair, "plain", "h"); // dropped itself, because all others have a higher priority
     assert_eq!(pair.tally().queue_full, 3);
-    assert_eq!(back(&mut pair), ["d", "c", "f", "g", "b"]);
+    assert_eq!(reconnect(&mut pair), ["d", "c", "f", "g", "b"]);
     assert_eq!(pair.session.depths().2, 0);
 }
 

@@ -1,42 +1,42 @@
 use super::packets::*;
 use super::*;
 
-fn away() -> Pair {
+fn offline() -> Pair {
     let mut pair = Pair::v5();
-    let _ = pair.lost();
+    let _ = pair.drop_connection();
     pair
 }
 
-fn back(pair: &mut Pair) -> Vec<String> {
+fn reconnect(pair: &mut Pair) -> Vec<String> {
     pair.server.max_inflight = 100;
     pair.attach(Connect::kept(Version::V5));
     pair.sent().iter().map(|line| lines::payload_of(line).unwrap().to_owned()).collect()
 }
 
 #[test]
-fn the_oldest_goes_when_the_queue_is_full() {
-    let mut pair = away();
+fn full_queue_drops_oldest() {
+    let mut pair = offline();
     for payload in ["a", "b", "c", "d", "e", "f", "g"] {
         pair.deliver(Q1, payload);
     }
     assert_eq!((pair.tally().queue_full, pair.session.depths().2), (2, 5));
-    assert_eq!(back(&mut pair), ["c", "d", "e", "f", "g"]);
+    assert_eq!(reconnect(&mut pair), ["c", "d", "e", "f", "g"]);
 }
 
 #[test]
-fn the_newest_goes_where_the_policy_says_so() {
-    let mut pair = away();
+fn drop_newest_policy_drops_newest() {
+    let mut pair = offline();
     pair.limits.queue.when_full = WhenFull::DropNewest;
     for payload in ["a", "b", "c", "d", "e", "f", "g"] {
         pair.deliver(Q1, payload);
     }
     assert_eq!(pair.tally().queue_full, 2);
-    assert_eq!(back(&mut pair), ["a", "b", "c", "d", "e"]);
+    assert_eq!(reconnect(&mut pair), ["a", "b", "c", "d", "e"]);
 }
 
 #[test]
-fn the_bound_in_bytes_holds_as_well() {
-    let mut pair = away();
+fn queue_byte_limit_is_enforced() {
+    let mut pair = offline();
     pair.limits.queue.bytes = 700;
     for payload in ["a", "b", "c"] {
         pair.deliver(Q1, &payload.repeat(200));
@@ -46,24 +46,24 @@ fn the_bound_in_bytes_holds_as_well() {
 }
 
 #[test]
-fn one_message_larger_than_the_queue_waits_beside_the_others() {
+fn queue_accepts_one_oversized_message() {
     for when_full in [WhenFull::DropOldest, WhenFull::DropNewest] {
-        let mut pair = away();
+        let mut pair = offline();
         (pair.limits.queue.bytes, pair.limits.queue.when_full) = (700, when_full);
         let [first, second] = ["1", "2"].map(|payload| payload.repeat(1000));
         pair.deliver(Q1, "a").deliver(Q1, &first).deliver(Q1, "b");
         assert_eq!(pair.tally().queue_full, 0);
         pair.deliver(Q1, &second);
         if when_full == WhenFull::DropOldest {
-            assert_eq!(back(&mut pair), ["b", &second], "there is room for one");
+            assert_eq!(reconnect(&mut pair), ["b", &second], "there is room for one");
         } else {
-            assert_eq!(back(&mut pair), ["a", &first, "b"]);
+            assert_eq!(reconnect(&mut pair), ["a", &first, "b"]);
         }
     }
 }
 
 #[test]
-fn more_may_wait_for_a_client_while_its_publishers_wait_for_it() {
+fn backpressure_raises_the_queue_limit() {
     let mut pair = Pair::v5();
     pair.limits.write_buffer = 1;
     (pair.limits.queue.bytes, pair.limits.queue.flowing_bytes) = (700, 4000);
@@ -77,38 +77,38 @@ fn more_may_wait_for_a_client_while_its_publishers_wait_for_it() {
 }
 
 #[test]
-fn qos_0_is_dropped_for_a_client_that_is_away_unless_configured() {
-    let mut pair = away();
+fn offline_qos_0_is_dropped_by_default() {
+    let mut pair = offline();
     pair.deliver(Q0, "a");
     assert_eq!(pair.tally().qos0_away, 1);
     pair.limits.queue.qos0 = true;
     pair.deliver(Q0, "b");
-    assert_eq!(back(&mut pair), ["b"]);
+    assert_eq!(reconnect(&mut pair), ["b"]);
 }
 
 #[test]
-fn what_expired_in_the_queue_is_not_sent() {
-    let mut pair = away();
+fn expired_queued_message_is_not_sent() {
+    let mut pair = offline();
     for (payload, seconds) in [("a", 10), ("b", 20)] {
         let mut message = Message::new("t", &[], payload.as_bytes());
         message.expires_at = Some(pair.now.after_secs(seconds));
         pair.deliver_message(Q1, message);
     }
-    pair.pass(10_000);
-    assert_eq!(back(&mut pair), ["b"]);
+    pair.advance(10_000);
+    assert_eq!(reconnect(&mut pair), ["b"]);
     assert_eq!(pair.tally().expired, 1);
 }
 
 #[test]
 fn expired_messages_are_dropped_offline() {
-    let mut pair = away();
+    let mut pair = offline();
     pair.session.keep(true);
     for (payload, seconds) in [("a", 20), ("b", 10), ("c", 30)] {
         let mut message = Message::new("t", &[], payload.as_bytes());
         message.expires_at = Some(pair.now.after_secs(seconds));
         pair.deliver_message(Q1, message);
     }
-    pair.pass(10_000);
+    pair.advance(10_000);
     pair.out.changes.clear();
     pair.session.drop_expired(pair.now, &mut pair.out);
     assert!(matches!(pair.out.changes[..], [Change::Gone { seq: 2 }]), "{:?}", pair.out.changes);
@@ -116,24 +116,24 @@ fn expired_messages_are_dropped_offline() {
 }
 
 #[test]
-fn expired_messages_make_room_first() {
+fn full_queue_drops_expired_messages_first() {
     for when_full in [WhenFull::DropNewest, WhenFull::DropOldest] {
-        let mut pair = away();
+        let mut pair = offline();
         pair.limits.queue.when_full = when_full;
         for payload in ["a", "b", "c", "d", "e"] {
             let mut message = Message::new("t", &[], payload.as_bytes());
             message.expires_at = (payload < "d").then(|| pair.now.after_secs(1));
             pair.deliver_message(Q1, message);
         }
-        pair.pass(1000).deliver(Q1, "f");
-        assert_eq!(back(&mut pair), ["d", "e", "f"]);
+        pair.advance(1000).deliver(Q1, "f");
+        assert_eq!(reconnect(&mut pair), ["d", "e", "f"]);
         let tally = pair.tally();
         assert_eq!((tally.queue_full, tally.expired), (0, 3), "{when_full:?}");
     }
 }
 
 #[test]
-fn a_full_wire_buffer_queues_and_a_flush_sends_on() {
+fn full_write_buffer_queues_until_flush() {
     let mut pair = Pair::v5();
     pair.limits.write_buffer = 1;
     for payload in ["a", "b", "c", "d", "e", "f", "g"] {
@@ -146,18 +146,18 @@ fn a_full_wire_buffer_queues_and_a_flush_sends_on() {
 
 #[test]
 fn an_empty_queue_holds_no_bytes() {
-    let mut pair = away();
+    let mut pair = offline();
     pair.deliver(Q1, "a").deliver(Q1, "b");
     assert!(pair.session.depths().3 > 0);
-    back(&mut pair);
+    reconnect(&mut pair);
     assert_eq!(pair.session.depths(), (2, 0, 0, 0));
     pair.feed(puback(1)).feed(puback(2));
     assert_eq!(pair.session.depths(), (0, 0, 0, 0));
 }
 
 #[test]
-fn queue_that_refuses_has_room_for_messages_on_their_way() {
-    let mut pair = away();
+fn refusing_queue_accepts_messages_in_transit() {
+    let mut pair = offline();
     let queue = &mut pair.limits.queue;
     (queue.depth, queue.bytes, queue.flowing_bytes) = (usize::MAX, 700, 1400);
     (queue.when_full, queue.qos0) = (WhenFull::Refuse, true);

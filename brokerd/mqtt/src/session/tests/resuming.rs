@@ -6,7 +6,7 @@ fn resumed_session_repeats_in_original_order() {
     let mut pair = Pair::v5();
     pair.deliver(Q1, "a").deliver(Q2, "b").deliver(Q1, "c").sent();
     pair.feed(pubrec(2)).sent();
-    let _ = pair.lost();
+    let _ = pair.drop_connection();
     pair.deliver(Q1, "d");
     pair.attach(Connect::kept(Version::V5));
     assert_eq!(pair.sent(), ["PUBLISH t=a q1 #1 dup", "PUBREL #2", "PUBLISH t=c q1 #3 dup"]);
@@ -14,10 +14,10 @@ fn resumed_session_repeats_in_original_order() {
 }
 
 #[test]
-fn a_smaller_receive_maximum_holds_back_what_goes_out_again() {
+fn retransmission_respects_new_receive_maximum() {
     let mut pair = Pair::v5();
     pair.deliver(Q1, "a").deliver(Q2, "b").deliver(Q1, "c").sent();
-    let _ = pair.lost();
+    let _ = pair.drop_connection();
     pair.attach(Connect::kept(Version::V5).receive_maximum(1));
     assert_eq!(pair.sent(), ["PUBLISH t=a q1 #1 dup"]);
     assert_eq!(pair.feed(puback(1)).sent(), ["PUBLISH t=b q2 #2 dup"]);
@@ -31,7 +31,7 @@ fn a_smaller_receive_maximum_holds_back_what_goes_out_again() {
 fn early_ack_counts_after_resume() {
     let mut pair = Pair::v5();
     pair.deliver(Q1, "a").deliver(Q1, "b").deliver(Q2, "c").sent();
-    let _ = pair.lost();
+    let _ = pair.drop_connection();
     pair.attach(Connect::kept(Version::V5).receive_maximum(1));
     pair.sent();
     // The client received all three on the last connection.
@@ -42,10 +42,10 @@ fn early_ack_counts_after_resume() {
 }
 
 #[test]
-fn the_wire_buffer_holds_back_what_goes_out_again() {
+fn retransmission_respects_write_buffer() {
     let mut pair = Pair::v5();
     pair.deliver(Q1, "a").deliver(Q1, "b").sent();
-    let _ = pair.lost();
+    let _ = pair.drop_connection();
     pair.limits.write_buffer = 1;
     pair.attach(Connect::kept(Version::V5));
     assert_eq!(pair.sent(), ["PUBLISH t=a q1 #1 dup"]);
@@ -56,29 +56,29 @@ fn the_wire_buffer_holds_back_what_goes_out_again() {
 }
 
 #[test]
-fn ids_go_on_where_they_were() {
+fn packet_ids_continue_after_reconnect() {
     let mut pair = Pair::v5();
     pair.deliver(Q1, "a").sent();
     pair.feed(puback(1));
-    pair.again();
+    pair.reconnect();
     assert_eq!(pair.deliver(Q1, "b").sent(), ["PUBLISH t=b q1 #2"]);
 }
 
 #[test]
-fn what_no_longer_fits_the_client_is_as_if_acknowledged() {
+fn oversized_retransmission_is_dropped() {
     let mut pair = Pair::v5();
     pair.deliver(Q1, &"x".repeat(50)).deliver(Q1, "b").sent();
-    let _ = pair.lost();
+    let _ = pair.drop_connection();
     pair.attach(Connect::kept(Version::V5).maximum_packet_size(20));
     assert_eq!(pair.sent(), ["PUBLISH t=b q1 #2 dup"]);
     assert_eq!((pair.tally().too_large, pair.session.depths().0), (1, 1));
 }
 
 #[test]
-fn a_session_of_5_0_resumes_over_3_1_1() {
+fn v5_session_resumes_over_v311() {
     let mut pair = Pair::v5();
     pair.deliver(Q2, "a").sent();
-    let _ = pair.lost();
+    let _ = pair.drop_connection();
     pair.attach(Connect::new(Version::V311));
     assert_eq!(pair.sent(), ["PUBLISH t=a q2 #1 dup"]);
     assert_eq!(pair.session.expiry(), 100, "the server's own expiry, for clean session 0");
@@ -90,15 +90,15 @@ fn expired_in_flight_message_is_resent() {
     let mut message = Message::new("t", &[], b"x");
     message.expires_at = Some(pair.now.after_secs(1));
     pair.deliver_message(Q2, message).sent();
-    pair.pass(5000).again();
+    pair.advance(5000).reconnect();
     assert_eq!(pair.sent(), ["PUBLISH t=x q2 #1 dup expiry=0"], "its delivery has begun [MQTT-3.3.2-5]");
 }
 
 #[test]
-fn nothing_is_written_while_the_client_is_away() {
+fn offline_session_writes_nothing() {
     let mut pair = Pair::v5();
     pair.feed(publish(Version::V5, Q1, 1, "x")).feed(subscribe(Version::V5, 2, 0, &[("a", 0)]));
-    let _ = pair.lost();
+    let _ = pair.drop_connection();
     pair.route_all().deliver(Q1, "a").deliver(Q0, "b").pump();
     pair.session.suback(PacketId::MIN, &[ReasonCode::Success], &mut pair.out);
     assert_eq!(pair.sent(), Vec::<String>::new());

@@ -11,7 +11,7 @@ fn filters_are_answered_in_order() {
     let mut pair = Pair::v5();
     pair.limits.capabilities.shared = false;
     pair.feed(subscribe(Version::V5, 1, 0, &[("a", 0), ("$share/g/b", 1), ("c/#", 2)]));
-    assert_eq!(pair.asked(), ["subscribe #1 a new, 0x9e, c/# new"]);
+    assert_eq!(pair.events(), ["subscribe #1 a new, 0x9e, c/# new"]);
     assert_eq!(pair.sent(), Vec::<String>::new(), "SUBACK waits until they are live");
     let codes = [ReasonCode::Success, ReasonCode::SharedSubscriptionsNotSupported, ReasonCode::GrantedQos2];
     pair.session.suback(PacketId::MIN, &codes, &mut pair.out);
@@ -30,14 +30,14 @@ fn version_3_1_1_has_one_code_for_a_refusal() {
 fn a_repeated_filter_replaces_options_and_identifier() {
     let mut pair = Pair::v5();
     pair.feed(subscribe(Version::V5, 1, 7, &[("a", 0)])).feed(subscribe(Version::V5, 2, 9, &[("a", 0b10_11_10)]));
-    assert_eq!(pair.asked(), ["subscribe #1 a new", "subscribe #2 a"]);
+    assert_eq!(pair.events(), ["subscribe #1 a new", "subscribe #2 a"]);
     let one = granted(&pair, "a");
     assert_eq!((one.id, one.options.qos, one.options.no_local, one.options.retain_as_published), (9, Q2, true, true));
     assert_eq!(pair.session.subscribed(), 1);
 }
 
 #[test]
-fn a_bridge_of_3x_gets_nothing_back_and_retain_as_it_was() {
+fn v3_bridge_gets_no_local_and_retain_options() {
     let mut pair = Pair::new(Version::V311);
     let mut connect = Connect::new(Version::V311).bytes();
     connect[8] |= 0x80;
@@ -61,7 +61,7 @@ fn replaced_subscription_keeps_earlier_matches() {
 }
 
 #[test]
-fn a_subscription_that_ended_and_came_again_is_another() {
+fn resubscribing_gets_a_new_serial() {
     let mut pair = Pair::v5();
     pair.feed(subscribe(Version::V5, 1, 0, &[("a", 0)]));
     let before = granted(&pair, "a").serial;
@@ -107,14 +107,14 @@ fn serials_may_wrap_within_a_session() {
 }
 
 #[test]
-fn unsuback_has_a_code_for_each_filter_in_5_0_and_none_in_3_1_1() {
+fn unsuback_has_codes_only_in_v5() {
     let mut pair = Pair::v5();
-    pair.feed(subscribe(Version::V5, 1, 0, &[("a", 0)])).asked();
+    pair.feed(subscribe(Version::V5, 1, 0, &[("a", 0)])).events();
     pair.feed(unsubscribe(Version::V5, 2, &["b", "a", "a"]));
-    assert_eq!((pair.sent(), pair.asked()), (vec!["UNSUBACK #2 [11, 00, 11]".into()], vec!["unsubscribe a".into()]));
+    assert_eq!((pair.sent(), pair.events()), (vec!["UNSUBACK #2 [11, 00, 11]".into()], vec!["unsubscribe a".into()]));
     let mut pair = Pair::v311();
     pair.feed(unsubscribe(Version::V311, 2, &["b"]));
-    assert_eq!((pair.sent(), pair.asked()), (vec!["UNSUBACK #2 []".into()], vec![]));
+    assert_eq!((pair.sent(), pair.events()), (vec!["UNSUBACK #2 []".into()], vec![]));
 }
 
 #[test]
@@ -122,13 +122,13 @@ fn subscription_limit_allows_replacements() {
     let mut pair = Pair::v5();
     pair.limits.max_subscriptions = 1;
     pair.feed(subscribe(Version::V5, 1, 0, &[("a", 0), ("b", 0), ("a", 1)]));
-    assert_eq!(pair.asked(), ["subscribe #1 a new, 0x97, a"]);
+    assert_eq!(pair.events(), ["subscribe #1 a new, 0x97, a"]);
     pair.feed(unsubscribe(Version::V5, 2, &["a"])).feed(subscribe(Version::V5, 3, 0, &[("b", 0)]));
-    assert_eq!(pair.asked(), ["unsubscribe a", "subscribe #3 b new"]);
+    assert_eq!(pair.events(), ["unsubscribe a", "subscribe #3 b new"]);
 }
 
 #[test]
-fn long_filters_are_refused_where_many_short_ones_are_not() {
+fn subscription_byte_limit_counts_filter_length() {
     let mut pair = Pair::v5();
     pair.limits.max_subscription_bytes = 40 * 150;
     let long = |number: u32| format!("{number:0>72}");
@@ -136,11 +136,11 @@ fn long_filters_are_refused_where_many_short_ones_are_not() {
     for (filters, granted) in [((0..50).map(long).collect::<Vec<_>>(), 30), ((0..50).map(short).collect(), 40)] {
         let all: Vec<_> = filters.iter().map(|filter| (filter.as_str(), 0)).collect();
         pair.feed(subscribe(Version::V5, 1, 0, &all)).feed(subscribe(Version::V5, 2, 0, &all[..1]));
-        let asked = pair.asked();
+        let asked = pair.events();
         assert_eq!(asked[0].matches("0x97").count(), 50 - granted, "{}", asked[0]);
         assert!(!asked[1].contains("0x97"), "one that stands is replaced");
         let all: Vec<_> = filters.iter().map(String::as_str).collect();
-        pair.feed(unsubscribe(Version::V5, 3, &all)).asked();
+        pair.feed(unsubscribe(Version::V5, 3, &all)).events();
     }
 }
 
@@ -148,14 +148,14 @@ fn long_filters_are_refused_where_many_short_ones_are_not() {
 fn subscriptions_outlive_the_connection() {
     let mut pair = Pair::v5();
     pair.feed(subscribe(Version::V5, 1, 5, &[("a", 0)]));
-    pair.again();
+    pair.reconnect();
     assert_eq!(granted(&pair, "a").id, 5);
     pair.feed(subscribe(Version::V5, 1, 0, &[("a", 0)]));
-    assert_eq!(pair.asked()[1], "subscribe #1 a", "not new: Retain Handling 1 sends nothing");
+    assert_eq!(pair.events()[1], "subscribe #1 a", "not new: Retain Handling 1 sends nothing");
 }
 
 #[test]
-fn a_list_of_any_length_is_as_complete_as_a_short_one() {
+fn many_subscriptions_are_replaced_and_removed() {
     let mut pair = Pair::v5();
     for round in [5, 16, 17, 40, 3, 60] {
         let filters: Vec<String> = (0..round).map(|number| format!("f/{number}")).collect();
@@ -169,7 +169,7 @@ fn a_list_of_any_length_is_as_complete_as_a_short_one() {
         }
         assert_eq!(pair.session.subscribed(), 0);
         pair.sent();
-        pair.asked();
+        pair.events();
     }
 }
 
@@ -178,18 +178,18 @@ fn missing_features_downgrade_or_refuse_filters() {
     let mut pair = Pair::v5();
     pair.limits.capabilities = Capabilities { max_qos: Q1, wildcards: false, ..Capabilities::default() };
     pair.feed(subscribe(Version::V5, 1, 0, &[("a", 2), ("b/#", 0), ("+/c", 0), ("d", 0)]));
-    assert_eq!(pair.asked(), ["subscribe #1 a new, 0xa2, 0xa2, d new"]);
+    assert_eq!(pair.events(), ["subscribe #1 a new, 0xa2, 0xa2, d new"]);
     assert_eq!((granted(&pair, "a").options.qos, granted(&pair, "d").options.qos), (Q1, Q0));
     pair.limits.capabilities = Capabilities { subscription_ids: false, ..Capabilities::default() };
     pair.feed(subscribe(Version::V5, 2, 7, &[("e", 0)])).feed(subscribe(Version::V5, 3, 0, &[("f/#", 0)]));
-    assert_eq!(pair.asked(), ["subscribe #2 0xa1", "subscribe #3 f/# new"]);
+    assert_eq!(pair.events(), ["subscribe #2 0xa1", "subscribe #3 f/# new"]);
 }
 
 #[test]
 fn unsupported_exclusive_filter_is_refused() {
     let mut pair = Pair::v5();
     pair.feed(subscribe(Version::V5, 1, 0, &[("$exclusive/a", 0), ("a", 0)]));
-    assert_eq!(pair.asked(), ["subscribe #1 0x8f, a new"]);
+    assert_eq!(pair.events(), ["subscribe #1 0x8f, a new"]);
 }
 
 #[test]
@@ -201,7 +201,7 @@ fn exclusive_needs_a_plain_filter() {
         pair.feed(subscribe(Version::V5, 1, 0, &[(filter, 0)]));
     }
     let answers = ["$exclusive/a new", "0x8f", "0x8f", "0x8f", "$exclusive/b/# new", "0x8f"];
-    assert_eq!(pair.asked(), answers.map(|answer| format!("subscribe #1 {answer}")));
+    assert_eq!(pair.events(), answers.map(|answer| format!("subscribe #1 {answer}")));
     let exclusive = granted(&pair, "$exclusive/b/#");
     assert_eq!((exclusive.exclusive(), exclusive.plain()), (Some("b/#"), "b/#"));
 }
@@ -211,9 +211,9 @@ fn filter_is_plain_or_exclusive() {
     let mut pair = Pair::v5();
     pair.limits.capabilities.exclusive = true;
     pair.feed(subscribe(Version::V5, 1, 0, &[("$exclusive/a", 0), ("a", 0), ("b", 0), ("$exclusive/b", 0)]));
-    assert_eq!(pair.asked(), ["subscribe #1 $exclusive/a new, 0x8f, b new, 0x8f"]);
+    assert_eq!(pair.events(), ["subscribe #1 $exclusive/a new, 0x8f, b new, 0x8f"]);
     pair.feed(unsubscribe(Version::V5, 2, &["$exclusive/a"]));
-    pair.asked();
+    pair.events();
     pair.feed(subscribe(Version::V5, 3, 0, &[("a", 0)]));
-    assert_eq!(pair.asked(), ["subscribe #3 a new"]);
+    assert_eq!(pair.events(), ["subscribe #3 a new"]);
 }

@@ -43,7 +43,7 @@ pub(crate) fn every_frame() -> Vec<(Option<Version>, Vec<u8>)> {
 }
 
 #[test]
-fn the_corpus_has_250_frames_and_no_frame_twice() {
+fn corpus_has_250_distinct_frames() {
     let mut frames = every_frame();
     let count = frames.len();
     let distinct_texts =

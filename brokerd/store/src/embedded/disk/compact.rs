@@ -12,26 +12,26 @@ use fjall::{AbstractTree, Keyspace};
 use parking_lot::Mutex;
 
 use super::super::keys::BATCH;
-use super::room::Room;
+use super::space::DiskSpace;
 
 /// With fewer removed entries, compaction does not pay, unless the disk is full. Large entries may have filled it.
-const WORTH_IT: usize = 200_000;
+const MIN_REMOVED: usize = 200_000;
 /// The size of a row without its value.
-const ROW: u64 = 32;
+const ROW_OVERHEAD: u64 = 32;
 /// Seconds until the next check for free space, which may read much of the table. The check runs earlier if a quarter
 /// more entries were removed, or if removals have stopped.
-const AGAIN: usize = 600;
+const RECHECK_SECS: usize = 600;
 /// The time limit for a running compaction after the engine has failed.
 const TIMEOUT: Duration = Duration::from_secs(5);
 
 #[derive(Debug, Default)]
 pub(super) struct Compaction {
-    need: Arc<Need>,
+    state: Arc<Compactor>,
     thread: Mutex<Option<JoinHandle<()>>>,
 }
 
 #[derive(Debug, Default)]
-struct Need {
+struct Compactor {
     /// Entries removed since the last compaction began.
     removed: AtomicUsize,
     is_running: AtomicBool,
@@ -39,19 +39,19 @@ struct Need {
     has_failed: AtomicBool,
 }
 
-impl Need {
+impl Compactor {
     /// Whether to compact. A removed entry occupies two rows until then, itself and its tombstone. Compaction starts
     /// when they fill half of the table.
-    fn is_there(&self, table: &Keyspace, room: &Room) -> bool {
+    fn is_due(&self, table: &Keyspace, room: &DiskSpace) -> bool {
         let removed = self.removed.load(Relaxed);
-        let is_worth_it = removed >= WORTH_IT || (removed > 0 && !room.is_there());
+        let is_worth_it = removed >= MIN_REMOVED || (removed > 0 && !room.is_available());
         is_worth_it && removed.saturating_mul(4) >= table.approximate_len() && !self.is_closing.load(Relaxed)
     }
 
     /// `looked` is the number of removed entries at the last check.
-    fn wait_for_more(&self, looked: usize) {
+    fn wait_for_removals(&self, looked: usize) {
         let mut before = looked;
-        for _ in 0..AGAIN {
+        for _ in 0..RECHECK_SECS {
             std::thread::park_timeout(Duration::from_secs(1));
             let removed = self.removed.load(Relaxed);
             let is_time = removed > looked + looked / 4 || (removed > looked && removed == before);
@@ -64,19 +64,19 @@ impl Need {
 
     /// Compacts the table. The engine deletes the old files only when it flushes something newer than the compaction.
     /// Rewriting the batch mark unchanged suffices.
-    fn give_back(&self, table: &Keyspace, marks: &Keyspace) -> fjall::Result<()> {
-        self.write_out(table)?;
+    fn compact(&self, table: &Keyspace, marks: &Keyspace) -> fjall::Result<()> {
+        self.flush_memtable(table)?;
         table.major_compact()?;
         if let Some(mark) = marks.get([BATCH])? {
             marks.insert([BATCH], mark.clone())?;
             marks.insert([BATCH], mark)?;
         }
-        self.write_out(marks)
+        self.flush_memtable(marks)
     }
 
     /// Writes the memtable of a table to disk. The engine's own way to wait for this never returns after its threads
     /// have failed. The directory could then not be reopened.
-    fn write_out(&self, table: &Keyspace) -> fjall::Result<()> {
+    fn flush_memtable(&self, table: &Keyspace) -> fjall::Result<()> {
         if !table.rotate_memtable()? {
             return Ok(());
         }
@@ -89,11 +89,11 @@ impl Need {
         Ok(())
     }
 
-    fn merge(&self, table: &Keyspace, marks: &Keyspace, room: &Room) {
+    fn run(&self, table: &Keyspace, marks: &Keyspace, room: &DiskSpace) {
         let mut is_said = false;
-        while self.is_there(table, room) {
+        while self.is_due(table, room) {
             let looked = self.removed.load(Relaxed);
-            let has_room = fits(table, room.to_make_room(), &self.is_closing);
+            let has_room = fits(table, room.compaction_budget(), &self.is_closing);
             if self.is_closing.load(Relaxed) {
                 break;
             }
@@ -103,11 +103,11 @@ impl Need {
                         "not enough space to compact the queues on disk: delivered messages still take space"
                     );
                 }
-                self.wait_for_more(looked);
+                self.wait_for_removals(looked);
                 continue;
             }
             self.removed.store(0, Relaxed);
-            if let Err(error) = has_room.and_then(|_| self.give_back(table, marks)) {
+            if let Err(error) = has_room.and_then(|_| self.compact(table, marks)) {
                 tracing::error!(%error, "cannot compact the queues on disk");
             }
         }
@@ -127,7 +127,7 @@ fn fits(table: &Keyspace, bytes: u64, is_closing: &AtomicBool) -> fjall::Result<
     }
     let mut staying = 0;
     for row in table.iter() {
-        staying += u64::from(row.size()?) + ROW;
+        staying += u64::from(row.size()?) + ROW_OVERHEAD;
         if staying > bytes || is_closing.load(Relaxed) {
             return Ok(false);
         }
@@ -136,26 +136,26 @@ fn fits(table: &Keyspace, bytes: u64, is_closing: &AtomicBool) -> fjall::Result<
 }
 
 impl Compaction {
-    pub(super) fn removed(&self) {
-        self.need.removed.fetch_add(1, Relaxed);
+    pub(super) fn record_removal(&self) {
+        self.state.removed.fetch_add(1, Relaxed);
     }
 
     /// Records that the engine has failed. A compaction may then wait for threads that have ended.
-    pub(super) fn failed(&self) {
-        self.need.has_failed.store(true, Relaxed);
+    pub(super) fn record_failure(&self) {
+        self.state.has_failed.store(true, Relaxed);
     }
 
-    pub(super) fn start_if_worth_it(&self, table: &Keyspace, marks: &Keyspace, room: &Arc<Room>) {
-        if !self.need.is_there(table, room) || self.need.is_running.swap(true, Relaxed) {
+    pub(super) fn start_if_due(&self, table: &Keyspace, marks: &Keyspace, room: &Arc<DiskSpace>) {
+        if !self.state.is_due(table, room) || self.state.is_running.swap(true, Relaxed) {
             return;
         }
         let (table, marks) = (table.clone(), marks.clone());
-        let (need, room) = (self.need.clone(), room.clone());
+        let (need, room) = (self.state.clone(), room.clone());
         let thread = std::thread::Builder::new().name("store-merge".into());
-        match thread.spawn(move || need.merge(&table, &marks, &room)) {
+        match thread.spawn(move || need.run(&table, &marks, &room)) {
             Ok(thread) => *self.thread.lock() = Some(thread),
             Err(error) => {
-                self.need.is_running.store(false, Relaxed);
+                self.state.is_running.store(false, Relaxed);
                 tracing::error!(%error, "queues on disk are not compacted");
             }
         }
@@ -165,11 +165,11 @@ impl Compaction {
 impl Drop for Compaction {
     /// Waits for the compaction, so that the directory can be reopened.
     fn drop(&mut self) {
-        self.need.is_closing.store(true, Relaxed);
+        self.state.is_closing.store(true, Relaxed);
         let Some(thread) = self.thread.lock().take() else { return };
         thread.thread().unpark();
         let until = Instant::now() + TIMEOUT;
-        while self.need.has_failed.load(Relaxed) && !thread.is_finished() {
+        while self.state.has_failed.load(Relaxed) && !thread.is_finished() {
             if Instant::now() >= until {
                 return tracing::error!("compaction is still running: the store is reopened when it ends");
             }
@@ -187,10 +187,10 @@ mod tests {
     use crate::embedded::engine::Engine;
     use crate::embedded::keys::Table;
 
-    const LARGE: usize = 100_000;
+    const ROW_SIZE: usize = 100_000;
 
     #[test]
-    fn queues_are_merged_where_there_is_room_for_what_stays_of_them() {
+    fn compaction_needs_space_for_live_rows() {
         let directory = tempfile::tempdir().unwrap();
         let disk = Disk::open(&DiskSettings { reserve: 0, ..DiskSettings::new(directory.path().into()) }).unwrap();
         let table = disk.table(Table::Queue);
@@ -200,27 +200,27 @@ mod tests {
             disk.commit(batch, true).unwrap();
             table.rotate_memtable_and_wait().unwrap();
         };
-        change(&|batch, key| disk.put(batch, Table::Queue, key, &[key[0]; LARGE]));
+        change(&|batch, key| disk.put(batch, Table::Queue, key, &[key[0]; ROW_SIZE]));
         change(&|batch, key| {
             if key[0] % 2 == 0 {
                 disk.remove(batch, Table::Queue, key)
             }
         });
-        assert!(table.disk_space() > 19 * LARGE as u64);
-        let fits = |rows| fits(table, rows * LARGE as u64, &AtomicBool::new(false)).unwrap();
+        assert!(table.disk_space() > 19 * ROW_SIZE as u64);
+        let fits = |rows| fits(table, rows * ROW_SIZE as u64, &AtomicBool::new(false)).unwrap();
         assert_eq!((fits(9), fits(11), fits(30)), (false, true, true));
 
-        let need = Need { removed: WORTH_IT.into(), ..Need::default() };
-        need.merge(table, disk.table(Table::Sessions), &disk.room);
-        assert!(table.disk_space() < 11 * LARGE as u64);
+        let need = Compactor { removed: MIN_REMOVED.into(), ..Compactor::default() };
+        need.run(table, disk.table(Table::Sessions), &disk.space);
+        assert!(table.disk_space() < 11 * ROW_SIZE as u64);
         let files = std::fs::read_dir(table.path().join("tables")).unwrap();
         let bytes: u64 = files.map(|file| file.unwrap().metadata().unwrap().len()).sum();
-        assert!(bytes < 12 * LARGE as u64, "{bytes} bytes are still there");
+        assert!(bytes < 12 * ROW_SIZE as u64, "{bytes} bytes are still there");
         assert_eq!(need.removed.load(Relaxed), 0);
 
-        let full = Room::new(directory.path().into(), u64::MAX);
-        assert_eq!(full.to_make_room(), 0, "half of the reserve is not there either");
+        let full = DiskSpace::new(directory.path().into(), u64::MAX);
+        assert_eq!(full.compaction_budget(), 0, "half of the reserve is not there either");
         need.removed.store(10, Relaxed);
-        assert!(!need.is_there(table, &disk.room) && need.is_there(table, &full), "ten large ones are worth it there");
+        assert!(!need.is_due(table, &disk.space) && need.is_due(table, &full), "ten large ones are worth it there");
     }
 }

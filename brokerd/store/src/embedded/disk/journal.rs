@@ -23,17 +23,17 @@ const END: u8 = 3;
 const CLEAR: u8 = 4;
 const TRAILER: &[u8] = b"FJL\x03";
 /// The bytes before the first item: start byte, number of items, and batch number.
-const HEAD: usize = 13;
+const HEADER_LEN: usize = 13;
 /// The bytes before the key of an item.
-const ITEM_HEAD: usize = 21;
+const ITEM_HEADER: usize = 21;
 /// The position of the mark. It is the value of the first item, whose key has one byte.
-const MARK_AT: usize = HEAD + ITEM_HEAD + 1;
+const MARK_OFFSET: usize = HEADER_LEN + ITEM_HEADER + 1;
 /// A disk writes a sector completely or not at all.
 const SECTOR: usize = 512;
-const ASIDE: &str = "broken";
+const QUARANTINE_DIR: &str = "broken";
 
 /// Returns whether a durable batch is lost.
-pub(super) fn mend(directory: &Path, mark: &Mark) -> Result<bool> {
+pub(super) fn repair(directory: &Path, mark: &Mark) -> Result<bool> {
     let mut journals = Vec::new();
     for file in std::fs::read_dir(directory)? {
         let path = file?.path();
@@ -45,19 +45,19 @@ pub(super) fn mend(directory: &Path, mark: &Mark) -> Result<bool> {
     let newest = journals.iter().max_by_key(|path| (path.as_os_str().len(), *path));
     let mut has_gap = false;
     for path in &journals {
-        has_gap |= mend_one(directory, path, mark, Some(path) == newest)?;
+        has_gap |= repair_file(directory, path, mark, Some(path) == newest)?;
     }
     Ok(has_gap)
 }
 
-fn mend_one(directory: &Path, path: &Path, mark: &Mark, is_newest: bool) -> Result<bool> {
+fn repair_file(directory: &Path, path: &Path, mark: &Mark, is_newest: bool) -> Result<bool> {
     let bytes = read(path)?;
-    let (broken, end) = broken(&bytes, mark, is_newest);
+    let (broken, end) = find_damage(&bytes, mark, is_newest);
     if broken.is_empty() {
         return Ok(false);
     }
     let has_gap = broken.iter().any(|part| part.end != end);
-    let aside = directory.join(ASIDE);
+    let aside = directory.join(QUARANTINE_DIR);
     std::fs::create_dir_all(&aside)?;
     let name = path.file_name().unwrap_or_default().to_string_lossy().into_owned();
     for part in &broken {
@@ -75,18 +75,18 @@ fn mend_one(directory: &Path, path: &Path, mark: &Mark, is_newest: bool) -> Resu
         from = part.end;
     }
     whole.extend_from_slice(&bytes[from..end]);
-    const AS_THE_ENGINE_DOES: u32 = 0o666;
-    replace(directory, path, &whole, AS_THE_ENGINE_DOES).map(|()| has_gap)
+    const JOURNAL_MODE: u32 = 0o666;
+    replace(directory, path, &whole, JOURNAL_MODE).map(|()| has_gap)
 }
 
 /// Reads a journal up to its unused tail. A new journal is preallocated, and consists mostly of zeros.
 fn read(path: &Path) -> Result<Vec<u8>> {
-    const PIECE: usize = 1 << 20;
+    const CHUNK_SIZE: usize = 1 << 20;
     let mut file = File::open(path)?;
     let mut bytes = Vec::new();
     loop {
         let before = bytes.len();
-        let got = (&mut file).take(PIECE as u64).read_to_end(&mut bytes)?;
+        let got = (&mut file).take(CHUNK_SIZE as u64).read_to_end(&mut bytes)?;
         let is_blank = bytes[before..].iter().all(|byte| *byte == 0);
         if got == 0 {
             return Ok(bytes);
@@ -117,13 +117,13 @@ pub(super) fn replace(directory: &Path, path: &Path, bytes: &[u8], mode: u32) ->
 }
 
 /// Returns the broken parts, and the end of the written data.
-fn broken(bytes: &[u8], mark: &Mark, is_newest: bool) -> (Vec<Range<usize>>, usize) {
+fn find_damage(bytes: &[u8], mark: &Mark, is_newest: bool) -> (Vec<Range<usize>>, usize) {
     let end = bytes.iter().rposition(|byte| *byte != 0).map_or(0, |last| last + 1);
     let (mut parts, mut at): (Vec<Range<usize>>, usize) = (Vec::new(), 0);
     // The last batch before the first broken part, and whether a later one may have been confirmed.
     let (mut last_intact, mut is_synced) = (None, !is_newest);
     while at < end {
-        if let Some(len) = batch(&bytes[at..]) {
+        if let Some(len) = intact_batch_len(&bytes[at..]) {
             let position = position(&bytes[at..], mark);
             if parts.is_empty() {
                 last_intact = position;
@@ -134,7 +134,8 @@ fn broken(bytes: &[u8], mark: &Mark, is_newest: bool) -> (Vec<Range<usize>>, usi
             at += len;
             continue;
         }
-        let next = (at + 1..end).find(|from| is_marked(&bytes[*from..], mark) && batch(&bytes[*from..]).is_some());
+        let next =
+            (at + 1..end).find(|from| is_marked(&bytes[*from..], mark) && intact_batch_len(&bytes[*from..]).is_some());
         let next = next.unwrap_or(end);
         parts.push(at..next);
         at = next;
@@ -155,30 +156,30 @@ fn has_unwritten_sector(bytes: &[u8], part: &Range<usize>) -> bool {
 }
 
 fn position(batch: &[u8], mark: &Mark) -> Option<Position> {
-    let len = little(batch.get(HEAD + ITEM_HEAD - 4..HEAD + ITEM_HEAD)?);
-    Position::of(batch.get(MARK_AT..MARK_AT + len).filter(|_| is_marked(batch, mark))?)
+    let len = from_le(batch.get(HEADER_LEN + ITEM_HEADER - 4..HEADER_LEN + ITEM_HEADER)?);
+    Position::decode(batch.get(MARK_OFFSET..MARK_OFFSET + len).filter(|_| is_marked(batch, mark))?)
 }
 
 /// Whether a batch of this directory begins here, complete or not.
 fn is_marked(bytes: &[u8], mark: &Mark) -> bool {
-    bytes.first() == Some(&START) && bytes.get(MARK_AT..).is_some_and(|bytes| bytes.starts_with(mark))
+    bytes.first() == Some(&START) && bytes.get(MARK_OFFSET..).is_some_and(|bytes| bytes.starts_with(mark))
 }
 
-fn batch(bytes: &[u8]) -> Option<usize> {
+fn intact_batch_len(bytes: &[u8]) -> Option<usize> {
     let mut reader = Reader::new(bytes);
     if reader.u8().ok()? != START {
         return None;
     }
-    let count = little(reader.take(4).ok()?);
+    let count = from_le(reader.take(4).ok()?);
     reader.take(8).ok()?;
-    let mut at = HEAD;
+    let mut at = HEADER_LEN;
     for _ in 0..count {
         let mut item = Reader::new(bytes.get(at..)?);
         at += match item.u8().ok()? {
             ITEM => {
                 let fixed = item.take(20).ok()?; // type, compression, table, and three lengths
-                let len = ITEM_HEAD + little(&fixed[10..12]) + little(&fixed[16..20]);
-                item.take(len - ITEM_HEAD).ok()?;
+                let len = ITEM_HEADER + from_le(&fixed[10..12]) + from_le(&fixed[16..20]);
+                item.take(len - ITEM_HEADER).ok()?;
                 len
             }
             CLEAR => item.take(8).ok().map(|_| 9)?,
@@ -188,11 +189,12 @@ fn batch(bytes: &[u8]) -> Option<usize> {
     let mut trailer = Reader::new(bytes.get(at..)?);
     let is_end = trailer.u8().ok()? == END;
     let checksum = trailer.take(8).ok()?;
-    let is_whole = is_end && checksum == xxh3_64(&bytes[HEAD..at]).to_le_bytes() && trailer.take(4).ok()? == TRAILER;
+    let is_whole =
+        is_end && checksum == xxh3_64(&bytes[HEADER_LEN..at]).to_le_bytes() && trailer.take(4).ok()? == TRAILER;
     is_whole.then_some(at + 13)
 }
 
-fn little(bytes: &[u8]) -> usize {
+fn from_le(bytes: &[u8]) -> usize {
     bytes.iter().rev().fold(0, |value, byte| value << 8 | usize::from(*byte))
 }
 

@@ -8,7 +8,7 @@ use std::path::Path;
 pub(super) struct DirectoryLock(File);
 
 impl DirectoryLock {
-    pub(super) fn take(directory: &Path) -> Result<Self, TryLockError> {
+    pub(super) fn acquire(directory: &Path) -> Result<Self, TryLockError> {
         let file = File::options().create(true).append(true).open(directory.join("owner.lock"));
         let file = file.map_err(TryLockError::Error)?;
         file.try_lock()?;
@@ -31,10 +31,10 @@ mod tests {
     #[test]
     fn inherited_descriptor_does_not_keep_the_lock() {
         let directory = tempfile::tempdir().unwrap();
-        let lock = DirectoryLock::take(directory.path()).unwrap();
+        let lock = DirectoryLock::acquire(directory.path()).unwrap();
         let _inherited = lock.0.try_clone().unwrap();
-        assert!(matches!(DirectoryLock::take(directory.path()), Err(TryLockError::WouldBlock)));
+        assert!(matches!(DirectoryLock::acquire(directory.path()), Err(TryLockError::WouldBlock)));
         drop(lock);
-        DirectoryLock::take(directory.path()).unwrap();
+        DirectoryLock::acquire(directory.path()).unwrap();
     }
 }

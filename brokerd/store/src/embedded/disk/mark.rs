@@ -11,7 +11,7 @@ pub(super) type Mark = [u8; 16];
 
 const FILE: &str = "journal.mark";
 
-pub(super) fn of(directory: &Path) -> Result<Mark> {
+pub(super) fn load_or_create(directory: &Path) -> Result<Mark> {
     let path = directory.join(FILE);
     let known = match std::fs::read(&path) {
         Err(error) if error.kind() != ErrorKind::NotFound => return Err(error),
@@ -22,37 +22,37 @@ pub(super) fn of(directory: &Path) -> Result<Mark> {
     }
     let mut mark = Mark::default();
     SystemRandom::new().fill(&mut mark).map_err(|_| Error::other("the system provides no random bytes"))?;
-    const OWNER_ALONE: u32 = 0o600;
-    super::journal::replace(directory, &path, &mark, OWNER_ALONE)?;
+    const OWNER_ONLY: u32 = 0o600;
+    super::journal::replace(directory, &path, &mark, OWNER_ONLY)?;
     Ok(mark)
 }
 
 /// Follows the mark in each batch, and tells a repair which batches a power cut may have torn.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Position {
-    /// Counted modulo [`NUMBERS`], which is far more than a journal holds.
+    /// Counted modulo [`MODULUS`], which is far more than a journal holds.
     pub(super) number: u64,
     /// The distance to the last batch that was durable before this one. A capped value makes a repair more cautious.
     unsynced: u8,
 }
 
-const NUMBERS: u64 = 1 << 24;
+const MODULUS: u64 = 1 << 24;
 
 impl Position {
     /// The engine needs no allocation for a value of up to 20 bytes.
-    pub(super) const ROW: usize = size_of::<Mark>() + 4;
+    pub(super) const ROW_LEN: usize = size_of::<Mark>() + 4;
 
     pub(super) fn new(number: u64, synced: u64) -> Self {
-        Self { number: number % NUMBERS, unsynced: u8::try_from(number.saturating_sub(synced)).unwrap_or(u8::MAX) }
+        Self { number: number % MODULUS, unsynced: u8::try_from(number.saturating_sub(synced)).unwrap_or(u8::MAX) }
     }
 
     /// Whether no batch between `earlier` and this one was synced.
     pub(super) fn is_unsynced_since(self, earlier: Self) -> bool {
-        (1..=u64::from(self.unsynced)).contains(&(self.number.wrapping_sub(earlier.number) % NUMBERS))
+        (1..=u64::from(self.unsynced)).contains(&(self.number.wrapping_sub(earlier.number) % MODULUS))
     }
 
-    pub(super) fn row(self, mark: &Mark) -> [u8; Self::ROW] {
-        let mut row = [0; Self::ROW];
+    pub(super) fn encode(self, mark: &Mark) -> [u8; Self::ROW_LEN] {
+        let mut row = [0; Self::ROW_LEN];
         row[..16].copy_from_slice(mark);
         row[16..19].copy_from_slice(&self.number.to_be_bytes()[5..]);
         row[19] = self.unsynced;
@@ -60,7 +60,7 @@ impl Position {
     }
 
     /// `None` for the row of an earlier version, which has only the mark.
-    pub(super) fn of(row: &[u8]) -> Option<Self> {
+    pub(super) fn decode(row: &[u8]) -> Option<Self> {
         let &[high, middle, low, unsynced] = row.get(size_of::<Mark>()..)? else { return None };
         Some(Self { number: u32::from_be_bytes([0, high, middle, low]).into(), unsynced })
     }

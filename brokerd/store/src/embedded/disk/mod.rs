@@ -6,9 +6,9 @@ mod journal;
 mod lock;
 mod mark;
 mod open;
-mod renew;
-pub(super) mod room;
+mod rewrite;
 pub(super) mod size;
+pub(super) mod space;
 
 use std::ops::{Bound, ControlFlow};
 use std::path::PathBuf;
@@ -25,7 +25,7 @@ use super::memory::is_empty;
 use crate::error::StoreError;
 use compact::Compaction;
 use mark::{Mark, Position};
-use room::Room;
+use space::DiskSpace;
 
 /// The journals of a store, which take space beside its tables.
 const JOURNAL_BYTES: u64 = 128 << 20;
@@ -62,7 +62,7 @@ pub(super) struct Disk {
     /// The numbers of the last batch, and of the last durable one.
     written: AtomicU64,
     synced: AtomicU64,
-    room: Arc<Room>,
+    space: Arc<DiskSpace>,
     is_dead: AtomicBool,
     /// The number of journals at the last check.
     journals: AtomicUsize,
@@ -73,7 +73,7 @@ pub(super) struct Disk {
 
 impl std::fmt::Debug for Disk {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("Disk").field("room", &self.room).finish_non_exhaustive()
+        f.debug_struct("Disk").field("room", &self.space).finish_non_exhaustive()
     }
 }
 
@@ -86,13 +86,13 @@ impl Disk {
         self.is_dead.load(Relaxed)
     }
 
-    fn check(&self) -> Result<(), StoreError> {
+    fn check_alive(&self) -> Result<(), StoreError> {
         if self.is_dead() { Err(StoreError::Down("an earlier write failed".into())) } else { Ok(()) }
     }
 
     /// Flushes the rarely changed tables whenever a journal is full. A journal is kept, and replayed at startup, while
     /// any table has some of its changes only in memory.
-    fn let_journals_go(&self) {
+    fn release_journals(&self) {
         let count = self.database.journal_count();
         if count > self.journals.swap(count, Relaxed) {
             for table in self.tables.iter().skip(1) {
@@ -109,17 +109,17 @@ impl Disk {
         let mut batch = self.batch();
         self.remove(&mut batch, changed, UNUSED_KEY);
         self.commit(batch, false)?;
-        self.table(changed).rotate_memtable().map(drop).map_err(|error| self.died(&error))
+        self.table(changed).rotate_memtable().map(drop).map_err(|error| self.mark_dead(&error))
     }
 
     /// A full store writes too little for the engine to delete the input of its last compaction.
     fn sweep_if_full(&self) {
         let has_old_files = |table| self.table(table).tree.version_free_list_len() > 0;
-        if self.room.is_there() || !(has_old_files(Table::Queue) || has_old_files(Table::Bodies)) {
+        if self.space.is_available() || !(has_old_files(Table::Queue) || has_old_files(Table::Bodies)) {
             return;
         }
         let mut swept_at = self.swept_at.lock();
-        let fits = || self.room.to_make_room() > self.table(Table::Sessions).tree.active_memtable().size();
+        let fits = || self.space.compaction_budget() > self.table(Table::Sessions).tree.active_memtable().size();
         if swept_at.is_none_or(|at| at.elapsed() >= SWEEP_INTERVAL) && fits() {
             *swept_at = Some(Instant::now());
             let _ = self.sweep(Table::Sessions); // `mark_dead` has logged any failure
@@ -127,10 +127,10 @@ impl Disk {
     }
 
     /// Disables the store after a failed write, because the state of the engine is unknown.
-    fn died(&self, error: &fjall::Error) -> StoreError {
+    fn mark_dead(&self, error: &fjall::Error) -> StoreError {
         self.is_dead.store(true, Relaxed);
-        self.compaction.failed();
-        self.room.look(); // the disk may be full
+        self.compaction.record_failure();
+        self.space.refresh(); // the disk may be full
         tracing::error!(%error, "the store failed and accepts no changes until it is reopened");
         StoreError::Down(error.to_string())
     }
@@ -142,7 +142,7 @@ impl Engine for Disk {
     fn batch(&self) -> WriteBatch {
         let mut batch = self.database.batch();
         let position = Position::new(self.written.load(Relaxed) + 1, self.synced.load(Relaxed));
-        batch.insert(self.table(Table::Sessions), [BATCH], position.row(&self.mark));
+        batch.insert(self.table(Table::Sessions), [BATCH], position.encode(&self.mark));
         batch
     }
 
@@ -152,41 +152,41 @@ impl Engine for Disk {
 
     fn remove(&self, batch: &mut WriteBatch, table: Table, key: &[u8]) {
         if table == Table::Queue {
-            self.compaction.removed();
+            self.compaction.record_removal();
         }
         batch.remove(self.table(table), key);
     }
 
     fn commit(&self, batch: WriteBatch, is_durable: bool) -> Result<(), StoreError> {
-        self.check()?;
+        self.check_alive()?;
         let mode = if is_durable { PersistMode::SyncData } else { PersistMode::Buffer };
         if batch.len() == 1 {
             return Ok(()); // only the mark
         }
-        batch.durability(Some(mode)).commit().map_err(|error| self.died(&error))?;
+        batch.durability(Some(mode)).commit().map_err(|error| self.mark_dead(&error))?;
         let number = self.written.fetch_add(1, Relaxed) + 1;
         if is_durable {
             self.synced.store(number, Relaxed);
         }
-        self.room.look();
+        self.space.refresh();
         Ok(())
     }
 
     fn get(&self, table: Table, key: &[u8]) -> Result<Option<Vec<u8>>, StoreError> {
-        self.check()?;
+        self.check_alive()?;
         let table = self.table(table);
-        let value = table.get(key).map_err(|error| damage::explain(table, &error))?;
+        let value = table.get(key).map_err(|error| damage::read_error(table, &error))?;
         Ok(value.map(|value| value.to_vec()))
     }
 
     fn scan(&self, table: Table, range: Range<'_>, visit: Visit<'_>) -> Result<(), StoreError> {
-        self.check()?;
+        self.check_alive()?;
         if is_empty(range) {
             return Ok(());
         }
         let table = self.table(table);
         for row in table.range::<&[u8], (Bound<&[u8]>, Bound<&[u8]>)>(range) {
-            let (key, value) = row.into_inner().map_err(|error| damage::explain(table, &error))?;
+            let (key, value) = row.into_inner().map_err(|error| damage::read_error(table, &error))?;
             if visit(&key, &value) == ControlFlow::Break(()) {
                 break;
             }
@@ -197,26 +197,26 @@ impl Engine for Disk {
     fn last_key(&self, table: Table) -> Result<Option<Vec<u8>>, StoreError> {
         let table = self.table(table);
         let last = table.last_key_value().map(|row| row.key()).transpose();
-        Ok(last.map_err(|error| damage::explain(table, &error))?.map(|key| key.to_vec()))
+        Ok(last.map_err(|error| damage::read_error(table, &error))?.map(|key| key.to_vec()))
     }
 
-    fn tidy(&self) {
-        self.compaction.start_if_worth_it(self.table(Table::Queue), self.table(Table::Sessions), &self.room);
-        self.let_journals_go();
+    fn reclaim_space(&self) {
+        self.compaction.start_if_due(self.table(Table::Queue), self.table(Table::Sessions), &self.space);
+        self.release_journals();
         self.sweep_if_full();
     }
 
     fn is_short_of_space(&self) -> bool {
-        !self.room.fits(self.tables.iter().map(Keyspace::disk_space).sum::<u64>() + JOURNAL_BYTES)
+        !self.space.fits(self.tables.iter().map(Keyspace::disk_space).sum::<u64>() + JOURNAL_BYTES)
     }
 
     fn discard(&self, table: Table, last: &[u8]) -> Result<(), StoreError> {
-        self.check()?;
-        self.table(table).tree.drop_range::<&[u8], _>(..=last).map_err(|error| self.died(&error.into()))?;
+        self.check_alive()?;
+        self.table(table).tree.drop_range::<&[u8], _>(..=last).map_err(|error| self.mark_dead(&error.into()))?;
         self.sweep(Table::Quarantine) // it is empty in a replica, so its compactions cost nothing
     }
 
-    fn has_room(&self) -> bool {
-        self.room.is_there()
+    fn has_space(&self) -> bool {
+        self.space.is_available()
     }
 }

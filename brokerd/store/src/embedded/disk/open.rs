@@ -11,7 +11,7 @@ use rustix::process::{Resource, getrlimit};
 use super::compact::Compaction;
 use super::lock::DirectoryLock;
 use super::mark::Position;
-use super::room::Room;
+use super::space::DiskSpace;
 use super::{Disk, DiskSettings};
 use crate::embedded::engine::Engine;
 use crate::embedded::keys::{BATCH, COMMITS, MOVED_COMMITS, TABLES, Table};
@@ -24,21 +24,21 @@ const REPLICA_SESSION_FILES: u8 = 8;
 
 impl Disk {
     pub(in crate::embedded) fn open_replica(settings: &DiskSettings) -> Result<Self, StoreError> {
-        let room = Arc::new(Room::new(settings.directory.clone(), settings.reserve));
+        let room = Arc::new(DiskSpace::new(settings.directory.clone(), settings.reserve));
         Self::open_with(settings, room, false, replica_options)
     }
 
     #[cfg(test)]
     pub(in crate::embedded) fn open(settings: &DiskSettings) -> Result<Self, StoreError> {
-        let room = Arc::new(Room::new(settings.directory.clone(), settings.reserve));
-        Self::open_again(settings, room, false)
+        let room = Arc::new(DiskSpace::new(settings.directory.clone(), settings.reserve));
+        Self::reopen(settings, room, false)
     }
 
     /// Reopens the directory, and reuses the free-space monitor. `has_failed` says whether a write of this process has
     /// failed. The disk may then lack some data of the files.
-    pub(in crate::embedded) fn open_again(
+    pub(in crate::embedded) fn reopen(
         settings: &DiskSettings,
-        room: Arc<Room>,
+        room: Arc<DiskSpace>,
         has_failed: bool,
     ) -> Result<Self, StoreError> {
         Self::open_with(settings, room, has_failed, |settings, _| options(settings))
@@ -46,17 +46,17 @@ impl Disk {
 
     fn open_with(
         settings: &DiskSettings,
-        room: Arc<Room>,
+        room: Arc<DiskSpace>,
         has_failed: bool,
         options: fn(&DiskSettings, Table) -> KeyspaceCreateOptions,
     ) -> Result<Self, StoreError> {
         let directory = &settings.directory;
-        std::fs::create_dir_all(directory).map_err(|error| io(directory, &error))?;
+        std::fs::create_dir_all(directory).map_err(|error| io_error(directory, &error))?;
         let lock = lock(directory)?;
-        let mark = super::mark::of(directory).map_err(|error| io(directory, &error))?;
-        let has_gap = super::journal::mend(directory, &mark).map_err(|error| io(directory, &error))?;
+        let mark = super::mark::load_or_create(directory).map_err(|error| io_error(directory, &error))?;
+        let has_gap = super::journal::repair(directory, &mark).map_err(|error| io_error(directory, &error))?;
         if has_failed {
-            super::renew::renew(directory).map_err(|error| io(directory, &error))?;
+            super::rewrite::rewrite_dir(directory).map_err(|error| io_error(directory, &error))?;
         }
         let database = Database::builder(directory)
             .cache_size(settings.cache)
@@ -67,15 +67,15 @@ impl Disk {
             // would spin for as long as the second one compacts.
             .worker_threads(3)
             .manual_journal_persist(true)
-            .max_cached_files(Some(files()))
+            .max_cached_files(Some(max_open_files()))
             .open()
-            .map_err(|error| explain(directory, &error))?;
+            .map_err(|error| open_error(directory, &error))?;
         let table = |(table, name)| database.keyspace(name, || options(settings, table));
         let tables: Result<Vec<Keyspace>, _> = TABLES.into_iter().map(table).collect();
-        let tables = tables.map_err(|error| explain(directory, &error))?;
+        let tables = tables.map_err(|error| open_error(directory, &error))?;
         // Counting from 0 only makes a later repair more cautious.
         let last = tables[Table::Sessions as usize].get([BATCH]).ok().flatten();
-        let last = last.and_then(|row| Position::of(&row)).unwrap_or_default().number;
+        let last = last.and_then(|row| Position::decode(&row)).unwrap_or_default().number;
         let Ok(tables) = tables.try_into() else {
             return Err(StoreError::Open(directory.display().to_string(), "tables are missing".into()));
         };
@@ -85,7 +85,7 @@ impl Disk {
             mark,
             written: last.into(),
             synced: last.into(),
-            room,
+            space: room,
             compaction: Compaction::default(),
             is_dead: false.into(),
             journals: 1.into(),
@@ -105,7 +105,7 @@ impl Disk {
 
 /// The number of files that may stay open: an eighth of the process's limit. The engine fails if a write finds no free
 /// descriptor.
-fn files() -> usize {
+fn max_open_files() -> usize {
     let most = getrlimit(Resource::Nofile).current.unwrap_or(u64::MAX);
     usize::try_from(most / 8).unwrap_or(usize::MAX).clamp(16, 900)
 }
@@ -129,13 +129,13 @@ fn replica_options(settings: &DiskSettings, table: Table) -> KeyspaceCreateOptio
 
 /// Locks the directory before anything is read, because the journals of a running process are incomplete.
 fn lock(directory: &Path) -> Result<DirectoryLock, StoreError> {
-    DirectoryLock::take(directory).map_err(|error| match error {
+    DirectoryLock::acquire(directory).map_err(|error| match error {
         TryLockError::WouldBlock => StoreError::Locked(directory.display().to_string()),
-        TryLockError::Error(error) => io(directory, &error),
+        TryLockError::Error(error) => io_error(directory, &error),
     })
 }
 
-fn io(directory: &Path, error: &std::io::Error) -> StoreError {
+fn io_error(directory: &Path, error: &std::io::Error) -> StoreError {
     let name = directory.display().to_string();
     match error.kind() {
         ErrorKind::PermissionDenied | ErrorKind::ReadOnlyFilesystem => StoreError::ReadOnly(name, error.to_string()),
@@ -144,10 +144,10 @@ fn io(directory: &Path, error: &std::io::Error) -> StoreError {
     }
 }
 
-fn explain(directory: &Path, error: &fjall::Error) -> StoreError {
+fn open_error(directory: &Path, error: &fjall::Error) -> StoreError {
     match error {
         fjall::Error::Locked => StoreError::Locked(directory.display().to_string()),
-        fjall::Error::Io(error) => io(directory, error),
+        fjall::Error::Io(error) => io_error(directory, error),
         other => StoreError::Open(directory.display().to_string(), other.to_string()),
     }
 }

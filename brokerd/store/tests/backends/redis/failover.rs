@@ -6,21 +6,21 @@ use store::contract::sentinel::Watched;
 use store::{Backend, RedisSettings, StoreError};
 
 use super::faults::{claim, enqueue, queue};
-use crate::failover::{self, again};
+use crate::failover::{self, retry};
 
 async fn backend<S: Replicated>(pair: &Pair<S>) -> Arc<dyn Backend> {
     store::redis(&RedisSettings::new(format!("unix://{}", pair.socket().display()))).await.unwrap()
 }
 
 #[tokio::test]
-async fn what_only_the_redis_of_before_does_not_have_is_found() {
+async fn redis_reads_follow_failover() {
     let pair = Pair::<Server>::start();
     let backend = backend(&pair).await;
-    failover::what_only_the_server_of_before_does_not_have_is_found(pair, backend).await;
+    failover::assert_reads_follow_failover(pair, backend).await;
 }
 
 #[tokio::test]
-async fn a_server_that_only_reads_takes_no_changes_and_is_waited_for() {
+async fn read_only_redis_is_retried() {
     let mut server = Server::start();
     let backend = store::redis(&RedisSettings::new(server.address())).await.unwrap();
     backend.apply(&[&[]], false).await.unwrap();
@@ -45,7 +45,7 @@ async fn emptied_redis_reuses_no_session_number() {
     backend.apply(&[&[enqueue(before, 1)]], true).await.unwrap();
     server.kill();
     server.start_again();
-    let lost = again(async || backend.apply(&[&[enqueue(before, 2)]], true).await).await;
+    let lost = retry(async || backend.apply(&[&[enqueue(before, 2)]], true).await).await;
     assert_eq!(lost[0].fenced, [before], "the server does not know the session");
     let other = backend.claim(&claim("other")).await.unwrap().sid;
     assert!(other > before, "{other:?} after {before:?}");
@@ -81,8 +81,8 @@ async fn later_process_wins_on_new_primary() {
 }
 
 #[tokio::test]
-async fn loss_by_sentinel_failover_is_found() {
+async fn reads_follow_sentinel_failover() {
     let pair = Pair::<Watched>::start();
     let backend = backend(&pair).await;
-    failover::what_only_the_server_of_before_does_not_have_is_found(pair, backend).await;
+    failover::assert_reads_follow_failover(pair, backend).await;
 }

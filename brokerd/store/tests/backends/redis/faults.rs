@@ -59,7 +59,7 @@ fn submit(store: &Store, ops: Vec<Op>) -> Result<Answer, Batch> {
 }
 
 /// Polls a condition that causes no event.
-async fn until(what: &str, mut is_so: impl FnMut() -> bool) {
+async fn wait_until(what: &str, mut is_so: impl FnMut() -> bool) {
     let waited = tokio::time::timeout(Duration::from_secs(20), async {
         while !is_so() {
             tokio::time::sleep(Duration::from_millis(5)).await;
@@ -108,16 +108,16 @@ async fn redis_killed_under_load_loses_nothing() {
     let writer = tokio::spawn(load(store.clone(), sid, acked.clone(), ended));
     for round in 1..=4 {
         let enough = acked.lock().len() + 500;
-        until("acknowledgements", || acked.lock().len() >= enough).await;
+        wait_until("acknowledgements", || acked.lock().len() >= enough).await;
         server.kill();
-        until("the state is down", || matches!(store.state(), State::Down(_))).await;
+        wait_until("the state is down", || matches!(store.state(), State::Down(_))).await;
         server.start_again();
-        until("the state is well again, without a restart of ours", || store.state() == State::Ok).await;
+        wait_until("the state is well again, without a restart of ours", || store.state() == State::Ok).await;
         assert!(!acked.lock().is_empty(), "round {round}");
     }
     end.send(()).unwrap();
     writer.await.unwrap();
-    until("the queue is carried out", || store.stats().queued_ops == 0).await;
+    wait_until("the queue is carried out", || store.stats().queued_ops == 0).await;
     store.flush().await.unwrap();
     let kept: Vec<u64> = queue(&backend, sid).await;
     assert!(kept.is_sorted_by(|a, b| a < b), "each once, in order");
@@ -136,7 +136,7 @@ async fn idle_node_finds_redis_again() {
     assert!(matches!(answer, Err(StoreError::Unavailable(_))), "{answer:?}");
     assert!(matches!(store.state(), State::Down(_)));
     server.start_again();
-    until("the state is well again", || store.state() == State::Ok).await;
+    wait_until("the state is well again", || store.state() == State::Ok).await;
 }
 
 #[tokio::test]
@@ -159,7 +159,7 @@ async fn stopped_redis_delays_without_loss() {
     };
     assert_eq!(refused.ops.len(), 1, "what does not fit is given back");
     assert!(store.is_full() && answers.len() <= 300, "the queue is bounded: {}", answers.len());
-    until("it is said to be down", || matches!(store.state(), State::Down(_))).await;
+    wait_until("it is said to be down", || matches!(store.state(), State::Down(_))).await;
     server.go_on();
     for answer in answers {
         assert_eq!(answer.await.unwrap(), Ok(Outcome::default()), "it was tried until it was done");
@@ -169,7 +169,7 @@ async fn stopped_redis_delays_without_loss() {
 }
 
 #[tokio::test]
-async fn what_a_lost_connection_delivers_late_is_refused() {
+async fn late_call_of_lost_connection_is_refused() {
     let server = Server::start();
     let backend = backend(&server).await;
     let sid = backend.claim(&claim("one")).await.unwrap().sid;
@@ -189,7 +189,7 @@ async fn what_a_lost_connection_delivers_late_is_refused() {
 }
 
 #[tokio::test]
-async fn without_memory_nothing_new_is_taken_and_all_else_is() {
+async fn full_redis_refuses_only_additions() {
     let server = Server::start();
     let backend = backend(&server).await;
     let (one, two) = (backend.claim(&claim("one")).await.unwrap().sid, backend.claim(&claim("two")).await.unwrap().sid);
@@ -255,7 +255,7 @@ async fn full_redis_lets_queues_drain() {
 }
 
 #[tokio::test]
-async fn a_wrong_password_is_said_and_never_shown() {
+async fn wrong_password_is_reported_but_hidden() {
     let server = Server::with(&["--requirepass", "the right one"]);
     let wrong = RedisSettings { password: Some("hunter2hunter2".into()), ..settings(&server) };
     let error = store::redis(&wrong).await.unwrap_err().to_string();
@@ -268,7 +268,7 @@ async fn a_wrong_password_is_said_and_never_shown() {
 }
 
 #[tokio::test]
-async fn a_server_that_is_not_there_is_named() {
+async fn unreachable_server_is_named() {
     let mut server = Server::start();
     server.kill();
     let error = store::redis(&settings(&server)).await.unwrap_err().to_string();
@@ -276,7 +276,7 @@ async fn a_server_that_is_not_there_is_named() {
 }
 
 #[tokio::test]
-async fn a_server_that_forgot_its_scripts_is_given_them_again() {
+async fn flushed_scripts_are_reloaded() {
     let server = Server::start();
     let store = Store::remote(backend(&server).await, SETTINGS, &Handle::current());
     let sid = store.claim(claim("one")).await.unwrap().sid;
@@ -285,7 +285,7 @@ async fn a_server_that_forgot_its_scripts_is_given_them_again() {
 }
 
 #[tokio::test]
-async fn who_asks_first_after_a_restart_of_the_server_is_answered() {
+async fn first_request_after_restart_succeeds() {
     let mut server = Server::start();
     let backend = backend(&server).await;
     let sid = backend.claim(&claim("one")).await.unwrap().sid;
@@ -298,7 +298,7 @@ async fn who_asks_first_after_a_restart_of_the_server_is_answered() {
 }
 
 #[tokio::test]
-async fn with_tls_only_a_server_that_is_vouched_for_is_spoken_to() {
+async fn redis_certificate_is_verified() {
     let files = tempfile::tempdir().unwrap();
     let made = rcgen::generate_simple_self_signed(["localhost".to_owned()]).unwrap();
     let (certificate, key) = (files.path().join("certificate"), files.path().join("key"));
@@ -329,7 +329,7 @@ async fn with_tls_only_a_server_that_is_vouched_for_is_spoken_to() {
 }
 
 #[tokio::test]
-async fn a_change_that_the_server_stumbles_over_is_refused_alone() {
+async fn wrong_key_type_fails_only_its_batch() {
     let server = Server::start();
     let backend = backend(&server).await;
     let store = Store::remote(backend.clone(), SETTINGS, &Handle::current());

@@ -2,7 +2,7 @@
 
 mod failover;
 pub(crate) mod faults;
-mod rights;
+mod permissions;
 
 use std::future::Future;
 use std::pin::Pin;

@@ -6,7 +6,7 @@ use std::sync::{Arc, Mutex, MutexGuard};
 
 use bytes::{Buf, BufMut};
 use serde_json::Value;
-use tests::wait::{SOON, eventually};
+use tests::wait::{MAX_WAIT, eventually};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::net::TcpListener;
 use tokio_rustls::TlsAcceptor;
@@ -66,13 +66,13 @@ pub(super) struct State {
     sequences: HashMap<(i64, i16, i32), i32>,
 }
 
-pub(super) struct Fake {
+pub(super) struct FakeKafka {
     pub(super) address: SocketAddr,
     state: Arc<Mutex<State>>,
     _accepting: AbortOnDropHandle<()>,
 }
 
-impl Fake {
+impl FakeKafka {
     pub(super) async fn start(tls: Option<TlsAcceptor>) -> Self {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap();
@@ -89,7 +89,7 @@ impl Fake {
 
     /// Waits for at least `count` records, and returns all.
     pub(super) async fn records(&self, count: usize) -> Vec<Record> {
-        eventually(SOON, &format!("Kafka has {count} records"), async || {
+        eventually(MAX_WAIT, &format!("Kafka has {count} records"), async || {
             let records = &self.state().records;
             if records.len() >= count { Ok(records.clone()) } else { Err(records.len().to_string()) }
         })
@@ -243,10 +243,10 @@ impl State {
             *next = sequence + count;
         }
         for _ in 0..count {
-            let mut record = &sized(&mut batch)[1..];
+            let mut record = &varint_bytes(&mut batch)[1..];
             let (_time, _offset) = (varint(&mut record), varint(&mut record));
-            let key = String::from_utf8(sized(&mut record).to_vec()).unwrap();
-            let value: Value = serde_json::from_slice(sized(&mut record)).unwrap();
+            let key = String::from_utf8(varint_bytes(&mut record).to_vec()).unwrap();
+            let value: Value = serde_json::from_slice(varint_bytes(&mut record)).unwrap();
             self.records.push(Record { partition, key, payload: value["payload"].as_str().unwrap().to_owned() });
         }
         0
@@ -268,7 +268,7 @@ fn varint(from: &mut &[u8]) -> usize {
     take(from, len).iter().rev().fold(0, |number, byte| number << 7 | usize::from(byte & 0x7f)) >> 1
 }
 
-fn sized<'a>(from: &mut &'a [u8]) -> &'a [u8] {
+fn varint_bytes<'a>(from: &mut &'a [u8]) -> &'a [u8] {
     let len = varint(from);
     take(from, len)
 }

@@ -8,22 +8,22 @@ use rustls::{RootCertStore, ServerConfig};
 use tests::node::{Node, NodeOptions};
 use tests::packet::Connect;
 use tests::raw::Raw;
-use tests::wait::{SOON, eventually};
+use tests::wait::{MAX_WAIT, eventually};
 use tokio::net::TcpListener;
 use tokio_rustls::TlsAcceptor;
 
-use super::fake::{Fake, Idempotence};
-use super::{has, says};
+use super::fake::{FakeKafka, Idempotence};
+use super::{wait_for_error, wait_for_row};
 
-fn options(kafka: &Fake) -> NodeOptions {
-    NodeOptions::alone("b1")
+fn options(kafka: &FakeKafka) -> NodeOptions {
+    NodeOptions::single("b1")
         .set("bridges.cloud.address", &format!("kafka://{}/log", kafka.address))
         .set("bridges.cloud.topic", "['#']")
 }
 
 async fn start(options: NodeOptions) -> (Node, Raw) {
     let node = Node::start(options).await;
-    has(&node, "state", "up").await;
+    wait_for_row(&node, "state", "up").await;
     let device = Raw::connect(node.mqtt(), &Connect::v5("device")).await;
     (node, device)
 }
@@ -39,9 +39,9 @@ async fn publish(device: &mut Raw, payloads: &[String]) {
 }
 
 /// Kafka gets these payloads once each, in order, and nothing else.
-async fn assert_written(node: &Node, kafka: &Fake, payloads: &[String]) {
+async fn assert_written(node: &Node, kafka: &FakeKafka, payloads: &[String]) {
     kafka.records(payloads.len()).await;
-    has(node, "waiting", 0).await;
+    wait_for_row(node, "waiting", 0).await;
     let written: Vec<_> = kafka.state().records.iter().map(|record| record.payload.clone()).collect();
     let starts: Vec<_> = written.iter().map(|payload| &payload[..payload.len().min(4)]).collect();
     assert!(written == payloads, "{starts:?}");
@@ -49,7 +49,7 @@ async fn assert_written(node: &Node, kafka: &Fake, payloads: &[String]) {
 
 #[tokio::test]
 async fn throttling_causes_no_duplicates() {
-    let kafka = Fake::start(None).await;
+    let kafka = FakeKafka::start(None).await;
     kafka.state().throttle_ms = 50;
     // Idempotence would hide a batch that is sent again.
     kafka.state().idempotence = Idempotence::Unknown;
@@ -60,7 +60,7 @@ async fn throttling_causes_no_duplicates() {
 
 #[tokio::test]
 async fn lost_response_causes_no_duplicates() {
-    let kafka = Fake::start(None).await;
+    let kafka = FakeKafka::start(None).await;
     kafka.state().responses_to_lose = 2;
     let (node, mut device) = start(options(&kafka)).await;
     publish(&mut device, &numbers(50)).await;
@@ -70,18 +70,18 @@ async fn lost_response_causes_no_duplicates() {
 
 #[tokio::test]
 async fn silent_server_times_out() {
-    let kafka = Fake::start(None).await;
+    let kafka = FakeKafka::start(None).await;
     let (node, mut device) = start(options(&kafka).set("bridges.cloud.timeout", "3s")).await;
     kafka.state().is_silent = true;
     publish(&mut device, &numbers(5)).await;
-    says(&node, "Kafka").await;
+    wait_for_error(&node, "Kafka").await;
     kafka.state().is_silent = false;
     assert_written(&node, &kafka, &numbers(5)).await;
 }
 
 #[tokio::test]
 async fn one_working_bootstrap_server_is_enough() {
-    let kafka = Fake::start(None).await;
+    let kafka = FakeKafka::start(None).await;
     let silent = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let servers = [tests::ports::free(), silent.local_addr().unwrap(), kafka.address];
     let addresses = servers.map(|server| format!("'kafka://{server}/log'")).join(", ");
@@ -95,13 +95,13 @@ async fn new_partitions_are_used_as_by_the_java_client() {
     const PARTITIONS: i32 = 7;
     // The values of Kafka's `Utils.murmur2`.
     let hashes = [("21", -973_932_308), ("foobar", -790_332_482), ("abc", 479_470_107)];
-    let kafka = Fake::start(None).await;
+    let kafka = FakeKafka::start(None).await;
     let (_node, mut device) = start(options(&kafka).set("bridges.cloud.timeout", "3s")).await;
     device.publish("abc", b"before", 1).await;
     kafka.records(1).await;
     kafka.state().partitions = PARTITIONS;
     for (key, hash) in hashes {
-        eventually(SOON, &format!("`{key}` goes to its new partition"), async || {
+        eventually(MAX_WAIT, &format!("`{key}` goes to its new partition"), async || {
             let count = kafka.state().records.len();
             device.publish(key, b"after", 1).await;
             let record = kafka.records(count + 1).await.remove(count);
@@ -114,7 +114,7 @@ async fn new_partitions_are_used_as_by_the_java_client() {
 
 #[tokio::test]
 async fn denied_idempotence_falls_back_with_a_warning() {
-    let kafka = Fake::start(None).await;
+    let kafka = FakeKafka::start(None).await;
     kafka.state().idempotence = Idempotence::Denied;
     let (node, mut device) = start(options(&kafka)).await;
     publish(&mut device, &numbers(5)).await;
@@ -124,26 +124,26 @@ async fn denied_idempotence_falls_back_with_a_warning() {
 
 #[tokio::test]
 async fn missing_topic_is_named_and_not_created() {
-    let kafka = Fake::start(None).await;
+    let kafka = FakeKafka::start(None).await;
     let address = format!("kafka://{}/other", kafka.address);
     let node = Node::start(options(&kafka).set("bridges.cloud.address", &address)).await;
-    says(&node, "has no topic `other`").await;
+    wait_for_error(&node, "has no topic `other`").await;
     assert!(!kafka.state().was_asked_to_create);
 }
 
 /// The messages wait while writing is denied, and then leave in full batches.
-async fn start_with_backlog(kafka: &Fake, payloads: &[String]) -> Node {
+async fn start_with_backlog(kafka: &FakeKafka, payloads: &[String]) -> Node {
     kafka.state().denies_writes = true;
     let (node, mut device) = start(options(kafka)).await;
     publish(&mut device, payloads).await;
-    says(&node, "denies access to the topic `log`").await;
+    wait_for_error(&node, "denies access to the topic `log`").await;
     kafka.state().denies_writes = false;
     node
 }
 
 #[tokio::test]
-async fn batch_of_over_a_mebibyte_of_json_is_split() {
-    let kafka = Fake::start(None).await;
+async fn oversized_json_batch_is_split() {
+    let kafka = FakeKafka::start(None).await;
     // JSON doubles each quote.
     let payloads: Vec<_> = (0..40).map(|number| format!("{number}{}", "\"".repeat(40_000))).collect();
     let node = start_with_backlog(&kafka, &payloads).await;
@@ -151,9 +151,9 @@ async fn batch_of_over_a_mebibyte_of_json_is_split() {
 }
 
 /// Kafka ends with these payloads in order, and has no others. Before that, a record may have overtaken a refused request, once.
-async fn assert_ends_in_order(node: &Node, kafka: &Fake, payloads: &[String]) {
+async fn assert_ends_in_order(node: &Node, kafka: &FakeKafka, payloads: &[String]) {
     kafka.records(payloads.len()).await;
-    has(node, "waiting", 0).await;
+    wait_for_row(node, "waiting", 0).await;
     let written: Vec<_> = kafka.state().records.iter().map(|record| record.payload.clone()).collect();
     let last_copies = written.iter().enumerate().filter(|(at, payload)| !written[at + 1..].contains(payload));
     let starts: Vec<_> = written.iter().map(|payload| &payload[..payload.len().min(4)]).collect();
@@ -164,7 +164,7 @@ async fn assert_ends_in_order(node: &Node, kafka: &Fake, payloads: &[String]) {
 
 #[tokio::test]
 async fn only_the_oversized_record_of_a_batch_is_skipped() {
-    let kafka = Fake::start(None).await;
+    let kafka = FakeKafka::start(None).await;
     kafka.state().max_batch_bytes = 10_000;
     let mut payloads = numbers(6);
     payloads.insert(3, "x".repeat(20_000));
@@ -174,8 +174,8 @@ async fn only_the_oversized_record_of_a_batch_is_skipped() {
 
 /// librdkafka sends a record of over 512 KiB alone.
 #[tokio::test]
-async fn record_that_is_refused_alone_causes_no_duplicates() {
-    let kafka = Fake::start(None).await;
+async fn refused_large_record_causes_no_duplicates() {
+    let kafka = FakeKafka::start(None).await;
     kafka.state().max_batch_bytes = 400_000;
     let mut payloads = numbers(6);
     payloads.insert(3, "x".repeat(600_000));
@@ -186,7 +186,7 @@ async fn record_that_is_refused_alone_causes_no_duplicates() {
 /// librdkafka ends a request at 512 KiB, or after a millisecond. It sends the next one although Kafka has refused the first.
 #[tokio::test]
 async fn records_behind_a_refused_request_end_in_order() {
-    let kafka = Fake::start(None).await;
+    let kafka = FakeKafka::start(None).await;
     kafka.state().max_batch_bytes = 400_000;
     let mut accepted = numbers(6);
     accepted[3] += &" ".repeat(100_000);
@@ -197,11 +197,11 @@ async fn records_behind_a_refused_request_end_in_order() {
 }
 
 #[tokio::test]
-async fn only_the_messages_of_a_failed_partition_come_again() {
+async fn only_failed_partition_is_resent() {
     const ROUNDS: usize = 20;
     // Of two partitions, these keys have the first and the second.
     const TOPICS: [&str; 2] = ["foobar", "abc"];
-    let kafka = Fake::start(None).await;
+    let kafka = FakeKafka::start(None).await;
     kafka.state().partitions = 2;
     kafka.state().denies_writes = true;
     let (node, mut device) = start(options(&kafka).set("bridges.cloud.timeout", "3s")).await;
@@ -210,13 +210,14 @@ async fn only_the_messages_of_a_failed_partition_come_again() {
             device.publish(topic, number.as_bytes(), 1).await;
         }
     }
-    says(&node, "denies access").await;
+    wait_for_error(&node, "denies access").await;
     kafka.state().failing_partition = Some(0);
     kafka.state().denies_writes = false;
-    says(&node, "Not enough in-sync replicas: check the replicas and `min.insync.replicas` of the topic").await;
+    wait_for_error(&node, "Not enough in-sync replicas: check the replicas and `min.insync.replicas` of the topic")
+        .await;
     assert!(kafka.records(1).await.iter().all(|record| record.key == TOPICS[1]));
     kafka.state().failing_partition = None;
-    has(&node, "waiting", 0).await;
+    wait_for_row(&node, "waiting", 0).await;
     let records = kafka.records(2 * ROUNDS).await;
     for topic in TOPICS {
         let payloads: Vec<_> = records.iter().filter(|it| it.key == topic).map(|it| it.payload.clone()).collect();
@@ -226,7 +227,7 @@ async fn only_the_messages_of_a_failed_partition_come_again() {
 
 #[tokio::test]
 async fn wrong_password_is_named_and_read_again() {
-    let kafka = Fake::start(None).await;
+    let kafka = FakeKafka::start(None).await;
     kafka.state().login = "\0edge\0right";
     let password = tempfile::NamedTempFile::new().unwrap();
     std::fs::write(password.path(), "hunter2\n").unwrap();
@@ -234,14 +235,14 @@ async fn wrong_password_is_named_and_read_again() {
         .set("bridges.cloud.remote_username", "edge")
         .set("bridges.cloud.remote_password_file", &password.path().display().to_string());
     let node = Node::start(options).await;
-    says(&node, "Invalid username or password").await;
+    wait_for_error(&node, "Invalid username or password").await;
     std::fs::write(password.path(), "right\n").unwrap();
-    has(&node, "state", "up").await;
+    wait_for_row(&node, "state", "up").await;
     assert!(!node.log().contains("hunter2"));
 }
 
 /// Kafka and the bridge both present one self-signed certificate for `name`, and both trust only that.
-async fn with_tls(name: &str, host: &str) -> (Fake, NodeOptions, [tempfile::NamedTempFile; 2]) {
+async fn with_tls(name: &str, host: &str) -> (FakeKafka, NodeOptions, [tempfile::NamedTempFile; 2]) {
     let own = rcgen::generate_simple_self_signed([name.to_owned()]).unwrap();
     let mut roots = RootCertStore::empty();
     roots.add(own.cert.der().clone()).unwrap();
@@ -249,7 +250,7 @@ async fn with_tls(name: &str, host: &str) -> (Fake, NodeOptions, [tempfile::Name
     let config = ServerConfig::builder()
         .with_client_cert_verifier(WebPkiClientVerifier::builder(Arc::new(roots)).build().unwrap())
         .with_single_cert(vec![own.cert.der().clone()], key);
-    let kafka = Fake::start(Some(TlsAcceptor::from(Arc::new(config.unwrap())))).await;
+    let kafka = FakeKafka::start(Some(TlsAcceptor::from(Arc::new(config.unwrap())))).await;
     kafka.state().host = host.trim_matches(['[', ']']).to_owned();
     let files = [own.cert.pem(), own.signing_key.serialize_pem()].map(|pem| {
         let file = tempfile::NamedTempFile::new().unwrap();
@@ -277,5 +278,5 @@ async fn mutual_tls_to_an_ipv6_literal() {
 #[tokio::test]
 async fn certificate_for_another_host_is_refused() {
     let (_kafka, options, _files) = with_tls("127.0.0.2", "127.0.0.1").await;
-    says(&Node::start(options).await, "certificate verify failed").await;
+    wait_for_error(&Node::start(options).await, "certificate verify failed").await;
 }

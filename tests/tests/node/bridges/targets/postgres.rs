@@ -5,12 +5,12 @@ use std::process::Stdio;
 
 use store::contract::servers::{Kind, Server};
 use tests::node::{Node, NodeOptions};
-use tests::wait::{SOON, eventually};
+use tests::wait::{MAX_WAIT, eventually};
 use tokio::net::TcpStream;
 use tokio::process::{Child, Command};
 
-use super::super::has;
-use super::super::refusals::says;
+use super::super::refusals::wait_for_error;
+use super::super::wait_for_row;
 use super::{device, file, options, path, self_signed};
 
 const TABLE: &str = "CREATE TABLE log (payload text)";
@@ -24,12 +24,12 @@ async fn server() -> (Server, String) {
     (server, address)
 }
 
-fn inserting(address: &str, statement: &str) -> NodeOptions {
+fn with_statement(address: &str, statement: &str) -> NodeOptions {
     options(address).set("bridges.cloud.statement", statement)
 }
 
 async fn wait_for_answer(server: &Server, query: &str, is_wanted: impl Fn(&str) -> bool) -> String {
-    eventually(SOON, query, async || {
+    eventually(MAX_WAIT, query, async || {
         let answer = server.tell(query).unwrap();
         if is_wanted(&answer) { Ok(answer) } else { Err(answer) }
     })
@@ -40,7 +40,7 @@ async fn wait_for_answer(server: &Server, query: &str, is_wanted: impl Fn(&str) 
 struct Pooler {
     address: String,
     /// A shell that ends the pooler when its input closes, even if the test is killed.
-    _keeper: Child,
+    _watchdog: Child,
     _directory: tempfile::TempDir,
 }
 
@@ -63,8 +63,8 @@ impl Pooler {
         }
         let keeper = keeper.arg("pooler.ini").current_dir(directory.path()).stdin(Stdio::piped()).spawn().unwrap();
         let connect = async || TcpStream::connect(address).await.map_err(|error| error.to_string());
-        eventually(SOON, "PgBouncer listens", connect).await;
-        Self { address: format!("postgres://{address}/postgres"), _keeper: keeper, _directory: directory }
+        eventually(MAX_WAIT, "PgBouncer listens", connect).await;
+        Self { address: format!("postgres://{address}/postgres"), _watchdog: keeper, _directory: directory }
     }
 }
 
@@ -72,12 +72,12 @@ impl Pooler {
 async fn bridges_share_a_connection_of_pgbouncer() {
     let (server, _) = server().await;
     let pooler = Pooler::start(&server).await;
-    let start = || Node::start(inserting(&pooler.address, STATEMENT));
+    let start = || Node::start(with_statement(&pooler.address, STATEMENT));
     let nodes = [start().await, start().await];
     for sent in 1..=3 {
         for node in &nodes {
             device(node).await.publish("sensors/a", b"1", 1).await;
-            has(node, "sent", sent).await;
+            wait_for_row(node, "sent", sent).await;
         }
     }
     assert_eq!(server.tell("SELECT count(*) FROM log").unwrap(), "6");
@@ -93,7 +93,7 @@ async fn hanging_statement_is_cancelled() {
         let (server, direct) = server().await;
         let pooler = Pooler::start(&server).await;
         let address = if is_pooled { &pooler.address } else { &direct };
-        let node = Node::start(inserting(address, HANGING).set("bridges.cloud.timeout", "2s")).await;
+        let node = Node::start(with_statement(address, HANGING).set("bridges.cloud.timeout", "2s")).await;
         device(&node).await.publish("sensors/a", b"1", 1).await;
         let sleeping = "SELECT min(query_start) FROM pg_stat_activity WHERE wait_event = 'PgSleep'";
         let first = wait_for_answer(&server, sleeping, |start| !start.is_empty()).await;
@@ -105,8 +105,8 @@ async fn hanging_statement_is_cancelled() {
 async fn missing_permission_is_found_without_a_message() {
     let (server, address) = server().await;
     server.tell("CREATE USER ann").unwrap();
-    let node = Node::start(inserting(&address, STATEMENT).set("bridges.cloud.remote_username", "ann")).await;
-    says(&node, "permission denied for table log").await;
+    let node = Node::start(with_statement(&address, STATEMENT).set("bridges.cloud.remote_username", "ann")).await;
+    wait_for_error(&node, "permission denied for table log").await;
     assert_eq!(node.ctl().run(&["bridges", "test", "cloud"]).await.code, 1);
     device(&node).await.publish("sensors/a", b"1", 1).await;
     server.tell("GRANT INSERT ON log TO ann").unwrap();
@@ -114,13 +114,13 @@ async fn missing_permission_is_found_without_a_message() {
 }
 
 #[tokio::test]
-async fn read_only_database_is_passed_over() {
+async fn read_only_database_is_skipped() {
     let (server, writable) = server().await;
     let replica = server.database();
     server.tell(&format!("ALTER DATABASE {replica} SET default_transaction_read_only = on")).unwrap();
     let read_only = format!("postgres:///{replica}?host={}", server.address());
-    says(&Node::start(inserting(&read_only, STATEMENT)).await, "the database is read-only").await;
-    let node = Node::start(inserting(&format!("['{read_only}', '{writable}']"), STATEMENT)).await;
+    wait_for_error(&Node::start(with_statement(&read_only, STATEMENT)).await, "the database is read-only").await;
+    let node = Node::start(with_statement(&format!("['{read_only}', '{writable}']"), STATEMENT)).await;
     device(&node).await.publish("sensors/a", b"1", 1).await;
     wait_for_answer(&server, "SELECT payload FROM log", |rows| rows == "1").await;
 }
@@ -128,11 +128,11 @@ async fn read_only_database_is_passed_over() {
 #[tokio::test]
 async fn binary_payload_is_not_stored_as_null() {
     let (server, address) = server().await;
-    let node = Node::start(inserting(&address, STATEMENT)).await;
+    let node = Node::start(with_statement(&address, STATEMENT)).await;
     let mut device = device(&node).await;
     device.publish("sensors/binary", b"\xff", 1).await;
     device.publish("sensors/text", b"1", 1).await;
-    has(&node, "sent", 2).await;
+    wait_for_row(&node, "sent", 2).await;
     assert_eq!(server.tell("SELECT encode(payload::bytea, 'hex') FROM log ORDER BY 1").unwrap(), "31\nff");
 }
 
@@ -142,10 +142,10 @@ async fn sslmode_require_verifies_only_with_tls_ca() {
     let start = move || Server::start_with_tls(Kind::Postgres, &certificate.pem(), &key.serialize_pem());
     let (server, address) = tokio::task::spawn_blocking(start).await.unwrap();
     server.tell(TABLE).unwrap();
-    let options = || inserting(&format!("postgres://{address}/postgres?sslmode=require"), STATEMENT);
+    let options = || with_statement(&format!("postgres://{address}/postgres?sslmode=require"), STATEMENT);
     let node = Node::start(options()).await;
     device(&node).await.publish("sensors/a", b"1", 1).await;
-    has(&node, "sent", 1).await;
+    wait_for_row(&node, "sent", 1).await;
     let other = file(&self_signed(&["db.test"]).0.pem());
-    says(&Node::start(options().set("bridges.cloud.tls_ca", path(&other))).await, "certificate").await;
+    wait_for_error(&Node::start(options().set("bridges.cloud.tls_ca", path(&other))).await, "certificate").await;
 }

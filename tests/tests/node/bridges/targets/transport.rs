@@ -13,8 +13,8 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::mpsc;
 use tokio_rustls::TlsAcceptor;
 
-use super::super::has;
-use super::super::refusals::says;
+use super::super::refusals::wait_for_error;
+use super::super::wait_for_row;
 use super::{device, file, options, path, self_signed};
 
 /// The other broker, and a subscriber there.
@@ -26,20 +26,20 @@ async fn hub(options: NodeOptions) -> (Node, Raw) {
 }
 
 async fn assert_forwards(node: &Node, subscriber: &mut Raw) {
-    has(node, "state", "up").await;
+    wait_for_row(node, "state", "up").await;
     device(node).await.publish("sensors/a", b"1", 1).await;
     assert_eq!(subscriber.receive().await.text(), "1");
-    has(node, "waiting", 0).await;
+    wait_for_row(node, "waiting", 0).await;
 }
 
 /// Terminates TLS for a broker, as a load balancer does. Reports the SNI and the ALPN protocol of each connection.
-struct Terminator {
+struct TlsTerminator {
     address: String,
     certificate: tempfile::NamedTempFile,
     handshakes: mpsc::Receiver<(Option<String>, Option<Vec<u8>>)>,
 }
 
-impl Terminator {
+impl TlsTerminator {
     async fn start(names: &[&str], broker: SocketAddr) -> Self {
         let (certificate, key) = self_signed(names);
         let provider = Arc::new(rustls::crypto::ring::default_provider());
@@ -66,31 +66,36 @@ impl Terminator {
         Self { address, certificate: file(&certificate.pem()), handshakes }
     }
 
-    fn trusted(&self) -> NodeOptions {
+    fn trusting_options(&self) -> NodeOptions {
         options(&self.address).set("bridges.cloud.tls_ca", path(&self.certificate))
     }
 }
 
 #[tokio::test]
-async fn self_signed_ca_certificate_works_if_it_is_in_tls_ca() {
+async fn self_signed_certificate_needs_tls_ca() {
     for names in [&["127.0.0.1"][..], &[]] {
-        let (hub, mut subscriber) = hub(NodeOptions::alone("hub")).await;
-        let front = Terminator::start(names, hub.mqtt()).await;
+        let (hub, mut subscriber) = hub(NodeOptions::single("hub")).await;
+        let front = TlsTerminator::start(names, hub.mqtt()).await;
         let other = file(&self_signed(names).0.pem());
         let node = Node::start(options(&front.address).set("bridges.cloud.tls_ca", path(&other))).await;
-        says(&node, "put the certificate itself into tls_ca").await;
-        assert_forwards(&Node::start(front.trusted()).await, &mut subscriber).await;
+        wait_for_error(&node, "put the certificate itself into tls_ca").await;
+        assert_forwards(&Node::start(front.trusting_options()).await, &mut subscriber).await;
     }
 }
 
 #[tokio::test]
 async fn server_name_and_alpn_are_sent() {
-    let (hub, mut subscriber) = hub(NodeOptions::alone("hub")).await;
-    let mut front = Terminator::start(&["hub.test"], hub.mqtt()).await;
-    says(&Node::start(front.trusted()).await, "is for hub.test, not for 127.0.0.1: set tls_server_name").await;
-    let named =
-        |alpn| front.trusted().set("bridges.cloud.tls_server_name", "hub.test").set("bridges.cloud.tls_alpn", alpn);
-    says(&Node::start(named("['other']")).await, "check tls_alpn").await;
+    let (hub, mut subscriber) = hub(NodeOptions::single("hub")).await;
+    let mut front = TlsTerminator::start(&["hub.test"], hub.mqtt()).await;
+    wait_for_error(
+        &Node::start(front.trusting_options()).await,
+        "is for hub.test, not for 127.0.0.1: set tls_server_name",
+    )
+    .await;
+    let named = |alpn| {
+        front.trusting_options().set("bridges.cloud.tls_server_name", "hub.test").set("bridges.cloud.tls_alpn", alpn)
+    };
+    wait_for_error(&Node::start(named("['other']")).await, "check tls_alpn").await;
     assert_forwards(&Node::start(named("['x-mqtt']")).await, &mut subscriber).await;
     let handshake = soon("a handshake", front.handshakes.recv()).await.unwrap();
     assert_eq!(handshake, (Some("hub.test".to_owned()), Some(b"x-mqtt".to_vec())));
@@ -102,7 +107,7 @@ async fn websocket_carries_large_messages_both_ways() {
     let (certificate, key) = (file(&made.cert.pem()), file(&made.signing_key.serialize_pem()));
     let payload: Vec<u8> = (0..=250).cycle().take(200_000).collect();
     for scheme in ["ws", "wss"] {
-        let listeners = NodeOptions::alone("hub")
+        let listeners = NodeOptions::single("hub")
             .set("listeners.ws.default.bind", "127.0.0.1:0")
             .set("listeners.wss.default.bind", "127.0.0.1:0")
             .set("listeners.wss.default.certificate", path(&certificate))
@@ -110,16 +115,16 @@ async fn websocket_carries_large_messages_both_ways() {
         let (hub, mut subscriber) = hub(listeners).await;
         let at = |url_path: &str| {
             let address = format!("{scheme}://{}{url_path}", hub.listener(&format!("{scheme}:default")));
-            let options = NodeOptions::alone("b1")
+            let options = NodeOptions::single("b1")
                 .set("bridges.cloud.address", &address)
                 .set("bridges.cloud.topic", "['sensors/# out', 'orders/# in']");
             if scheme == "wss" { options.set("bridges.cloud.tls_ca", path(&certificate)) } else { options }
         };
-        says(&Node::start(at("/wrong")).await, "check the path").await;
+        wait_for_error(&Node::start(at("/wrong")).await, "check the path").await;
         let node = Node::start(at("/mqtt")).await;
         let mut device = device(&node).await;
         device.subscribe("orders/#", 1).await;
-        has(&node, "state", "up").await;
+        wait_for_row(&node, "state", "up").await;
         device.publish("sensors/a", &payload, 1).await;
         assert!(subscriber.receive().await.payload == payload, "{scheme}");
         subscriber.publish("orders/a", &payload, 1).await;
@@ -141,7 +146,7 @@ async fn accept_connect(proxy: &TcpListener) -> (TcpStream, String) {
 
 #[tokio::test]
 async fn proxy_opens_the_connection() {
-    let (hub, mut subscriber) = hub(NodeOptions::alone("hub")).await;
+    let (hub, mut subscriber) = hub(NodeOptions::single("hub")).await;
     // Nothing listens at the address, so only the proxy can lead to the hub.
     let (proxy, address) = (TcpListener::bind("127.0.0.1:0").await.unwrap(), tests::ports::free());
     let url = format!("http://{}", proxy.local_addr().unwrap());
@@ -149,7 +154,7 @@ async fn proxy_opens_the_connection() {
     let (mut refused, head) = accept_connect(&proxy).await;
     assert!(head.starts_with(&format!("CONNECT {address} HTTP/1.1\r\n")), "{head}");
     refused.write_all(b"HTTP/1.1 502 No\r\n\r\n").await.unwrap();
-    says(&node, "answers 502 Bad Gateway to CONNECT").await;
+    wait_for_error(&node, "answers 502 Bad Gateway to CONNECT").await;
     let (mut tunnel, _) = accept_connect(&proxy).await;
     tunnel.write_all(b"HTTP/1.0 200 Connection established\r\n\r\n").await.unwrap();
     let mut to_hub = TcpStream::connect(hub.mqtt()).await.unwrap();

@@ -4,10 +4,10 @@ use tests::cluster::{Cluster, routes};
 use tests::node::Node;
 use tests::packet::Connect;
 use tests::raw::Raw;
-use tests::wait::{SOON, eventually};
+use tests::wait::{MAX_WAIT, eventually};
 use tests::webhook::Webhook;
 
-use super::super::row;
+use super::super::bridge_row;
 use super::{device, file, options, path, with_bridge};
 
 #[tokio::test]
@@ -24,15 +24,15 @@ async fn headers_file_is_read_again_after_401() {
     }
     assert_eq!(head.matches("content-type").count(), 1, "{head}");
     std::fs::write(secret.path(), "X-Api-Key: hunter3\n").unwrap();
-    shop.answer(401).await;
+    shop.respond(401).await;
     let head = shop.request().await.head;
     assert!(head.contains("x-api-key: hunter3"), "{head}");
-    let shown = node.ctl().run(&["conf", "show"]).await.stdout + &node.log() + &row(&node).await.to_string();
+    let shown = node.ctl().run(&["conf", "show"]).await.stdout + &node.log() + &bridge_row(&node).await.to_string();
     assert!(!shown.contains("hunter"), "{shown}");
 }
 
 #[tokio::test]
-async fn publisher_on_any_node_is_named_only_in_json() {
+async fn publisher_is_named_only_to_the_webhook() {
     let mut shop = Webhook::start().await;
     let address = format!("http://{}/", shop.address());
     let cluster = Cluster::start_with(2, |options| with_bridge(options, &address)).await;
@@ -43,7 +43,7 @@ async fn publisher_on_any_node_is_named_only_in_json() {
         subscribers.push(subscriber);
     }
     for node in &cluster.nodes {
-        eventually(SOON, "the node has the routes of the bridge and of both subscribers", async || {
+        eventually(MAX_WAIT, "the node has the routes of the bridge and of both subscribers", async || {
             let routes = routes(node).await?;
             let count = |filter| routes.iter().filter(|route| route.0 == filter).count();
             if count("sensors/+") == 2 && count("sensors/#") > 0 { Ok(()) } else { Err(format!("{routes:?}")) }
@@ -58,7 +58,7 @@ async fn publisher_on_any_node_is_named_only_in_json() {
         // The bridge may repeat a message if it has moved while the cluster formed.
         let message = loop {
             let messages = shop.messages().await;
-            shop.answer(200).await;
+            shop.respond(200).await;
             if let Some(message) = messages.into_iter().find(|message| message["payload"] == *client_id) {
                 break message;
             }

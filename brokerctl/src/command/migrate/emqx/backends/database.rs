@@ -9,7 +9,7 @@ use super::template::parts;
 
 const HASH: &str = "password_hash_algorithm";
 
-pub(super) fn sql(draft: &mut Draft<'_>) -> Translated<()> {
+pub(super) fn translate_sql(draft: &mut Draft<'_>) -> Translated<()> {
     let (node, is_mysql) = (draft.node, draft.kind == Kind::Mysql);
     let query = required(node, "query")?.trim();
     if has_placeholder_in_text(query) {
@@ -31,16 +31,16 @@ pub(super) fn sql(draft: &mut Draft<'_>) -> Translated<()> {
             .lost
             .push("`disable_prepared_statements`: if a proxy needs this, let brokerd connect to the database itself");
     }
-    connection(draft, &address)
+    set_connection(draft, &address)
 }
 
-pub(super) fn redis(draft: &mut Draft<'_>) -> Translated<()> {
+pub(super) fn translate_redis(draft: &mut Draft<'_>) -> Translated<()> {
     let node = draft.node;
     if text(node, "redis_type").is_some_and(|it| it != "single") {
         return Err("brokerd asks a single Redis server, without Sentinel or Cluster: name one in `server`".into());
     }
     node.choice("compatibility_mode", &["disabled"]);
-    let command = command(required(node, "cmd")?, draft.purpose)?;
+    let command = redis_command(required(node, "cmd")?, draft.purpose)?;
     set_query(draft, "cmd", &command)?;
     let (address, scheme) = (address(node, 6379)?, if tls::is_enabled(node) { "rediss" } else { "redis" });
     draft.section.set_text("address", &format!("{scheme}://{address}"));
@@ -50,7 +50,7 @@ pub(super) fn redis(draft: &mut Draft<'_>) -> Translated<()> {
     if let Some(user) = text(node, "username") {
         draft.section.set_text("user", one_line(user, "username")?);
     }
-    connection(draft, &address)
+    set_connection(draft, &address)
 }
 
 fn address(node: &Node, usual_port: u16) -> Translated<String> {
@@ -58,13 +58,13 @@ fn address(node: &Node, usual_port: u16) -> Translated<String> {
     server(address, usual_port).map_err(|_| "`server` is not a fixed address: write HOST:PORT".into())
 }
 
-fn connection(draft: &mut Draft<'_>, address: &str) -> Translated<()> {
+fn set_connection(draft: &mut Draft<'_>, address: &str) -> Translated<()> {
     draft.set_secret("password_file", "password", password(draft.node, draft.paths)?);
-    draft.timeout("query_timeout", "5s");
+    draft.set_timeout("query_timeout", "5s");
     if let Some(size) = draft.node.read("pool_size", number(1..=10_000)) {
         draft.section.set("connections", size);
     }
-    draft.tls(tls::is_enabled(draft.node), address)
+    draft.set_tls(tls::is_enabled(draft.node), address)
 }
 
 fn set_query(draft: &mut Draft<'_>, key: &str, query: &str) -> Translated<()> {
@@ -114,7 +114,7 @@ fn has_placeholder_in_text(query: &str) -> bool {
 }
 
 /// Checks a command for Redis, and removes the quotes around its words.
-fn command(text: &str, purpose: Purpose) -> Translated<String> {
+fn redis_command(text: &str, purpose: Purpose) -> Translated<String> {
     let words: Vec<&str> = text
         .split_whitespace()
         .map(|word| ['"', '\''].iter().find_map(|it| word.strip_prefix(*it)?.strip_suffix(*it)).unwrap_or(word))

@@ -12,11 +12,11 @@ use crate::command::migrate::section::{Section, Setting};
 
 const MAX_TEMPLATE: usize = 16 << 10;
 
-const OF_CLIENT: [&str; 6] = ["cert_common_name", "cert_subject", "clientid", "peerhost", "peername", "username"];
+const CLIENT_VARS: [&str; 6] = ["cert_common_name", "cert_subject", "clientid", "peerhost", "peername", "username"];
 /// brokerd refuses a request that has only these placeholders.
-const OF_CONNECTION: [&str; 4] = ["mountpoint", "peerport", "proto_name", "zone"];
+const CONNECTION_VARS: [&str; 4] = ["mountpoint", "peerport", "proto_name", "zone"];
 /// EMQX replaces these only in a request to an HTTP service.
-const OF_ACTION: [&str; 5] = ["access", "action", "qos", "retain", "topic"];
+const ACTION_VARS: [&str; 5] = ["access", "action", "qos", "retain", "topic"];
 
 /// Settings that only tune connections. `allowed_hosts` applies to a host with a placeholder, which is refused.
 const TUNING: [&str; 13] = [
@@ -45,7 +45,7 @@ pub(crate) enum Kind {
 
 impl Kind {
     /// Reads EMQX's `backend` or `type`.
-    pub(crate) fn of(name: &str) -> Option<Self> {
+    pub(crate) fn parse(name: &str) -> Option<Self> {
         match name {
             "http" => Some(Self::Http),
             "mysql" => Some(Self::Mysql),
@@ -95,14 +95,14 @@ impl<'a> Draft<'a> {
         for name in template::names(text) {
             let is_for_purpose = match self.purpose {
                 Purpose::Login => name == "password",
-                Purpose::Topics => self.kind == Kind::Http && OF_ACTION.contains(&name),
+                Purpose::Topics => self.kind == Kind::Http && ACTION_VARS.contains(&name),
             };
             if name == "listener" {
                 return Err(format!(
                     "`{key}` has `${{listener}}`, but brokerd's listeners have other names: remove it"
                 ));
             }
-            if !is_for_purpose && !OF_CLIENT.contains(&name) && !OF_CONNECTION.contains(&name) {
+            if !is_for_purpose && !CLIENT_VARS.contains(&name) && !CONNECTION_VARS.contains(&name) {
                 let examples = "`${client_attrs.NAME}`, `${cert_pem}` or a variable of Compose";
                 return Err(format!(
                     "`{key}` has a placeholder that brokerd lacks here, such as {examples}: replace it"
@@ -126,13 +126,13 @@ impl<'a> Draft<'a> {
     }
 
     /// brokerd's default is shorter than EMQX's, so the key is always written.
-    pub(super) fn timeout(&mut self, key: &str, default: &str) {
+    pub(super) fn set_timeout(&mut self, key: &str, default: &str) {
         let timeout = self.node.read(key, clamped_duration(100..=60_000));
         self.section.set("timeout", timeout.unwrap_or_else(|| format!("\"{default}\"")));
     }
 
     /// `address` is the host, with or without a port.
-    pub(super) fn tls(&mut self, is_on: bool, address: &str) -> Translated<()> {
+    pub(super) fn set_tls(&mut self, is_on: bool, address: &str) -> Translated<()> {
         self.node.choice("ssl.enable", &["true", "false"]);
         self.node.choice("ssl.server_name_indication", &[address.split(':').next().unwrap_or(address)]);
         self.lost.extend(tls::translate(self.node, is_on, Options::default(), self.paths, &mut self.section)?);
@@ -144,7 +144,7 @@ impl<'a> Draft<'a> {
 
     /// Checks the finished translation.
     pub(super) fn check(&self, config: &Node) -> Translated<()> {
-        if self.placeholders.iter().all(|name| OF_CONNECTION.contains(&&**name)) {
+        if self.placeholders.iter().all(|name| CONNECTION_VARS.contains(&&**name)) {
             return Err("its request has no placeholder about the client: add one, such as `${clientid}`".into());
         }
         let has_zones = config.get("zones").is_some_and(|it| it.children().iter().any(|(name, _)| name != "default"));

@@ -60,7 +60,7 @@ pub(super) fn translate(draft: &mut Draft<'_>) -> Translated<()> {
         headers.remove("content-type");
     }
     let (path, mark) = (if path.is_empty() { "/" } else { path }, if query.is_empty() { "" } else { "?" });
-    draft.set_template("url", &format!("{scheme}://{host}{path}{mark}{}", form(&query)))?;
+    draft.set_template("url", &format!("{scheme}://{host}{path}{mark}{}", encode_form(&query)))?;
     if is_get {
         draft.section.set_text("method", "GET");
     } else {
@@ -71,11 +71,11 @@ pub(super) fn translate(draft: &mut Draft<'_>) -> Translated<()> {
     }
     draft.set_secret("secret_file", "secret", secret);
     write_headers(draft, &headers)?;
-    draft.timeout("request_timeout", if draft.purpose == Purpose::Login { "5s" } else { "30s" });
+    draft.set_timeout("request_timeout", if draft.purpose == Purpose::Login { "5s" } else { "30s" });
     if !node.is("oauth2.enable", "true") {
         node.ignore("oauth2");
     }
-    draft.tls(scheme == "https", host)
+    draft.set_tls(scheme == "https", host)
 }
 
 /// Consumes an object of texts. EMQX also accepts it as a text with JSON.
@@ -135,7 +135,7 @@ fn is_secret(name: &str) -> bool {
     name.contains("secret") || SECRET_ENDINGS.iter().any(|ending| name.ends_with(ending))
 }
 
-fn form(fields: &[(String, String)]) -> String {
+fn encode_form(fields: &[(String, String)]) -> String {
     let pairs = fields.iter().map(|(name, value)| format!("{}={}", form_encoded(name), form_encoded(value)));
     pairs.collect::<Vec<_>>().join("&")
 }
@@ -143,7 +143,7 @@ fn form(fields: &[(String, String)]) -> String {
 fn encode(body: Vec<(String, String)>, content_type: &str) -> Translated<String> {
     match content_type.split(';').next().map(str::trim) {
         Some(JSON) => Ok(serde_json::Value::from_iter(body).to_string()),
-        Some(FORM) if !body.is_empty() => Ok(form(&body)),
+        Some(FORM) if !body.is_empty() => Ok(encode_form(&body)),
         Some(FORM) => Err("brokerd cannot send an empty form: remove the header `content-type`".into()),
         _ => Err(format!("the header `content-type` is not valid: write {JSON} or {FORM}")),
     }

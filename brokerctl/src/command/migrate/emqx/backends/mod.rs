@@ -34,19 +34,19 @@ impl Backend {
         let mut draft = Draft::new(node, kind, purpose, context.paths);
         let translated = match kind {
             Kind::Http => http::translate(&mut draft),
-            Kind::Mysql | Kind::Postgres => database::sql(&mut draft),
-            Kind::Redis => database::redis(&mut draft),
+            Kind::Mysql | Kind::Postgres => database::translate_sql(&mut draft),
+            Kind::Redis => database::translate_redis(&mut draft),
         };
         let checked = translated.and_then(|()| draft.check(config));
         node.consume();
         checked?;
-        draft.lost.iter().for_each(|why| report.lose(&node.place, *why));
-        report.note(&node.place, difference(kind, purpose));
+        draft.lost.iter().for_each(|why| report.warn(&node.place, *why));
+        report.note(&node.place, difference_note(kind, purpose));
         Ok(Self { uses_user_name: draft.placeholders.contains("username"), section: draft.section })
     }
 }
 
-const fn difference(kind: Kind, purpose: Purpose) -> &'static str {
+const fn difference_note(kind: Kind, purpose: Purpose) -> &'static str {
     match (kind, purpose) {
         (Kind::Http, Purpose::Login) => {
             "EMQX ignores responses with an error status. In brokerd, 408, 429 and those from 500 on count as an outage"

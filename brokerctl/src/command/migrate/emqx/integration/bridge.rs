@@ -1,15 +1,15 @@
 //! Makes a bridge of each action or source.
 
 use super::super::connection::Translated;
-use super::channel::{Channel, Role, family};
+use super::channel::{Channel, Role, canonical_type};
 use super::draft::{Draft, Translate};
 use super::origin::Origin;
 use super::translator::{Target, Translator};
 use super::{http, influxdb, kafka, mqtt, postgres};
 use crate::command::migrate::bridges::MAX_BRIDGES;
 
-fn translation(channel: &Channel<'_>) -> Translated<Translate> {
-    Ok(match (family(&channel.kind), channel.role) {
+fn translator_for(channel: &Channel<'_>) -> Translated<Translate> {
+    Ok(match (canonical_type(&channel.kind), channel.role) {
         ("mqtt", _) => mqtt::translate,
         (kind, Role::Source) => {
             return Err(format!("brokerd has no source of the type `{kind}`: publish these messages over MQTT"));
@@ -30,11 +30,11 @@ impl Translator<'_> {
     /// Returns the rules that the bridge needs for its own topics.
     pub(super) fn add_bridge(&mut self, channel: &Channel<'_>) -> Vec<(Origin, rules::Definition)> {
         let origin = &channel.origin;
-        let name = self.bridge_names.take(&channel.name);
+        let name = self.bridge_names.reserve(&channel.name);
         let translated = if self.sinks.len() == MAX_BRIDGES {
             Err(format!("brokerd allows {MAX_BRIDGES} bridges: let several rules share an action"))
         } else {
-            translation(channel).and_then(|translate| Draft::of(channel, name.clone(), self.paths, translate))
+            translator_for(channel).and_then(|translate| Draft::new(channel, name.clone(), self.paths, translate))
         };
         let mut target = if origin.is_active { Target::NotTranslated } else { Target::Disabled };
         let mut implied = Vec::new();
@@ -68,7 +68,7 @@ impl Translator<'_> {
             }
         }
         if channel.role != Role::Source {
-            self.targets.entry((family(&channel.kind).to_owned(), channel.name.clone())).or_insert(target);
+            self.targets.entry((canonical_type(&channel.kind).to_owned(), channel.name.clone())).or_insert(target);
         }
         implied
     }

@@ -25,7 +25,7 @@ pub(super) struct Channel<'n> {
 impl Channel<'_> {
     /// An older MQTT bridge has a source and an action. As one bridge, they would send all topics and fetch some of
     /// them, which brokerd takes for a loop.
-    fn halves(&self) -> Vec<Self> {
+    fn split_directions(&self) -> Vec<Self> {
         let half = |(key, role): (&str, Role)| {
             let node = self.node.get(key).filter(|it| it.get("remote").is_some())?;
             let label = format!("{}.{key}", self.origin.label);
@@ -42,7 +42,7 @@ impl Channel<'_> {
 }
 
 /// The present name of a type that EMQX has renamed.
-pub(super) fn family(kind: &str) -> &str {
+pub(super) fn canonical_type(kind: &str) -> &str {
     match kind {
         "webhook" => "http",
         "kafka" => "kafka_producer",
@@ -52,7 +52,7 @@ pub(super) fn family(kind: &str) -> &str {
 }
 
 /// Sources come first, so that they keep the names that rules have in their SQL.
-pub(super) fn all(config: &Node) -> Vec<Channel<'_>> {
+pub(super) fn find_all(config: &Node) -> Vec<Channel<'_>> {
     let mut channels = Vec::new();
     for (table, role) in [("sources", Role::Source), ("actions", Role::Action), ("bridges", Role::Bridge)] {
         for (kind, nodes) in objects(config.get(table)) {
@@ -63,12 +63,12 @@ pub(super) fn all(config: &Node) -> Vec<Channel<'_>> {
                 } else {
                     let name = node.read("connector", Some).unwrap_or_default();
                     let find = |kind| config.get("connectors")?.field(kind)?.field(name);
-                    (find(&kind).or_else(|| find(family(&kind))), format!("connectors.{kind}.{name}"))
+                    (find(&kind).or_else(|| find(canonical_type(&kind))), format!("connectors.{kind}.{name}"))
                 };
                 let is_active = !connector.into_iter().chain([node]).any(|it| it.is("enable", "false"));
                 let origin = Origin { label, place: node.place.clone(), is_active };
                 let channel = Channel { origin, role, kind: kind.clone(), name, node, connector, connector_label };
-                let halves = channel.halves();
+                let halves = channel.split_directions();
                 channels.extend(if halves.is_empty() { vec![channel] } else { halves });
             }
         }

@@ -71,7 +71,7 @@ pub(super) struct Draft<'a> {
 }
 
 impl<'a> Draft<'a> {
-    pub(super) fn of(
+    pub(super) fn new(
         channel: &'a Channel<'a>,
         name: String,
         paths: &'a Paths,
@@ -85,8 +85,8 @@ impl<'a> Draft<'a> {
         let mut draft = Self { channel, connector, parameters, paths, section, sink, action, is_source, rules, report };
         translate(&mut draft)?;
         draft.forward(text(node, "local_topic"))?;
-        draft.report_rest(node, &channel.origin.label);
-        draft.report_rest(connector, &channel.connector_label);
+        draft.report_unused(node, &channel.origin.label);
+        draft.report_unused(connector, &channel.connector_label);
         Ok(draft)
     }
 
@@ -94,12 +94,12 @@ impl<'a> Draft<'a> {
         self.report.notes.push(self.channel.origin.remark(why));
     }
 
-    pub(super) fn lose(&mut self, why: &str) {
+    pub(super) fn warn(&mut self, why: &str) {
         self.report.lost.push(self.channel.origin.remark(why));
     }
 
     /// Checks the templates as brokerd does, and writes them.
-    pub(super) fn shape(&mut self, kind: SinkKind, text: ShapeText<'_>) -> Translated<()> {
+    pub(super) fn set_templates(&mut self, kind: SinkKind, text: ShapeText<'_>) -> Translated<()> {
         let shape = Shape::new(kind, text).map_err(|mistake| format!("the template for the {mistake}"))?;
         for (key, template) in [("path", text.path), ("key", text.key), ("body", text.body)] {
             template.into_iter().for_each(|template| self.section.set_text(key, template));
@@ -127,7 +127,7 @@ impl<'a> Draft<'a> {
     }
 
     /// Reads `username` and `password`.
-    pub(super) fn login(&mut self, node: &Node) -> Translated<()> {
+    pub(super) fn set_login(&mut self, node: &Node) -> Translated<()> {
         let (user, password) = (text(node, "username"), password(node, self.paths)?);
         let Some(user) = user else {
             return password.map_or(Ok(()), |_| Err("the password has no user name: set `username`".into()));
@@ -139,17 +139,17 @@ impl<'a> Draft<'a> {
     }
 
     /// `is_on` tells whether the address has TLS.
-    pub(super) fn tls(&mut self, kind: SinkKind, is_on: bool) -> Translated<()> {
+    pub(super) fn set_tls(&mut self, kind: SinkKind, is_on: bool) -> Translated<()> {
         let has_server_name = matches!(kind, SinkKind::Http | SinkKind::Mqtt);
         let options = Options { has_server_name, can_skip_verification: kind == SinkKind::Postgres };
         if let Some(why) = tls::translate(self.connector, is_on, options, self.paths, &mut self.section)? {
-            self.lose(why);
+            self.warn(why);
         }
         Ok(())
     }
 
     /// Reports the settings that no step has consumed.
-    fn report_rest(&mut self, node: &Node, label: &str) {
+    fn report_unused(&mut self, node: &Node, label: &str) {
         for (key, child) in node.children() {
             let label = format!("{label}.{key}");
             // Each half of an older MQTT bridge reports its own settings.
@@ -158,10 +158,10 @@ impl<'a> Draft<'a> {
                 continue;
             }
             if child.is_object() {
-                self.report_rest(child, &label);
+                self.report_unused(child, &label);
             } else if child.text().is_some_and(|it| !it.is_empty()) || !child.children().is_empty() {
                 let why = "brokerd's bridges do not have this setting or value: check that the target works without it";
-                self.report.lose(&child.place, format!("`{label}`: {why}"));
+                self.report.warn(&child.place, format!("`{label}`: {why}"));
             }
         }
     }

@@ -14,7 +14,7 @@ use crate::command::migrate::toml_text::toml_list;
 pub(super) fn translate(draft: &mut Draft<'_>) -> Translated<()> {
     let (url, parameters) = (required(draft.connector, "url")?.trim(), draft.parameters);
     let (scheme, host, base) = split_url(url)?;
-    let path = joined(base, text(parameters, "path").unwrap_or_default());
+    let path = join_paths(base, text(parameters, "path").unwrap_or_default());
     if !path.bytes().all(|byte| byte.is_ascii_graphic() && byte != b'#') {
         return Err("the path has `#`, a space or a character that is not ASCII: encode it, as in %20".into());
     }
@@ -38,13 +38,13 @@ pub(super) fn translate(draft: &mut Draft<'_>) -> Translated<()> {
         draft.note("brokerd percent-encodes the values in a form. If the rule encodes them too, remove that");
     }
     let (format, content_type) = (Some(Format::Single), Some(*content_type));
-    draft.shape(SinkKind::Http, ShapeText { body, path: template, format, content_type, key: None })?;
+    draft.set_templates(SinkKind::Http, ShapeText { body, path: template, format, content_type, key: None })?;
     write_headers(draft, &headers)?;
-    draft.tls(SinkKind::Http, scheme == "https")
+    draft.set_tls(SinkKind::Http, scheme == "https")
 }
 
 /// The path and query of the connector, followed by those of the action.
-fn joined(base: &str, more: &str) -> String {
+fn join_paths(base: &str, more: &str) -> String {
     let [(base, first), (more, second)] = [base, more].map(|it| it.split_once('?').unwrap_or((it, "")));
     let path = match (base, more) {
         ("", "") => "/".to_owned(),

@@ -14,12 +14,12 @@ const MESSAGE_TIME: &str = "${timestamp}";
 pub(super) fn translate(draft: &mut Draft<'_>) -> Translated<()> {
     let connector = draft.connector;
     let api = connector.get("parameters").unwrap_or(connector);
-    let (body, precision) = lines(draft)?;
+    let (body, precision) = line_template(draft)?;
     let address = text(connector, "server").unwrap_or("127.0.0.1").trim_end_matches('/');
     let has_tls = tls::is_enabled(connector) || address.starts_with("https://");
     let server = server(address.trim_start_matches("https://").trim_start_matches("http://"), 8086)?;
     let origin = format!("http{}://{server}", if has_tls { "s" } else { "" });
-    let value = |key| required(api, key).map(encoded);
+    let value = |key| required(api, key).map(percent_encode);
     match text(api, "influxdb_type").unwrap_or(&draft.channel.kind) {
         "influxdb_api_v1" => {
             let precision = match precision {
@@ -33,7 +33,7 @@ pub(super) fn translate(draft: &mut Draft<'_>) -> Translated<()> {
             if text(api, "username").is_some_and(|name| name.contains(':')) {
                 return Err("`username` has a colon, which HTTP does not allow: use another user".into());
             }
-            draft.login(api)?;
+            draft.set_login(api)?;
         }
         "influxdb_api_v2" => {
             let query = format!("org={}&bucket={}&precision={precision}", value("org")?, value("bucket")?);
@@ -44,18 +44,20 @@ pub(super) fn translate(draft: &mut Draft<'_>) -> Translated<()> {
         _ => return Err("`influxdb_type` is not translated: write influxdb_api_v1 or influxdb_api_v2".into()),
     }
     draft.section.set_text("format", "lines");
-    draft
-        .shape(SinkKind::Http, ShapeText { body: Some(&body), format: Some(Format::Lines), ..ShapeText::default() })?;
+    draft.set_templates(
+        SinkKind::Http,
+        ShapeText { body: Some(&body), format: Some(Format::Lines), ..ShapeText::default() },
+    )?;
     draft.note(
         "a missing or null value fails the rule for that message, where EMQX omits the field. If devices leave out \
          values, use coalesce or test for them in WHERE",
     );
-    draft.tls(SinkKind::Http, has_tls)
+    draft.set_tls(SinkKind::Http, has_tls)
 }
 
 /// Returns the template, and the unit of its timestamps. As in EMQX, the default is the time of the message. InfluxDB
 /// would otherwise take the time at which a line leaves the queue.
-fn lines<'a>(draft: &mut Draft<'a>) -> Translated<(String, &'a str)> {
+fn line_template<'a>(draft: &mut Draft<'a>) -> Translated<(String, &'a str)> {
     let precision = text(draft.parameters, "precision").unwrap_or("ms");
     if !["ns", "us", "ms", "s"].contains(&precision) {
         return Err("`precision` is not valid: write ns, us, ms or s".into());
@@ -109,7 +111,7 @@ fn split(text: &str, separator: char) -> Vec<&str> {
     text.split(separates).filter(|part| !part.is_empty()).collect()
 }
 
-fn encoded(text: &str) -> String {
+fn percent_encode(text: &str) -> String {
     let is_plain = |byte: u8| byte.is_ascii_alphanumeric() || b"-._~".contains(&byte);
     text.bytes().map(|byte| if is_plain(byte) { char::from(byte).into() } else { format!("%{byte:02X}") }).collect()
 }

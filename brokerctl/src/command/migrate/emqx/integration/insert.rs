@@ -4,9 +4,10 @@
 //! its column from `json_populate_record`. One in an expression is translated only if its type is evident.
 
 use super::super::connection::Translated;
-use super::sql_text::{after, items, parentheses, unquoted};
+use super::sql_text::{items, parentheses, strip_keywords, unquoted};
 
-const FORM: &str = "is not translated: write INSERT INTO TABLE(COLUMNS) VALUES (...), with one row and no comments";
+const BAD_SYNTAX: &str =
+    "is not translated: write INSERT INTO TABLE(COLUMNS) VALUES (...), with one row and no comments";
 
 pub(super) struct Insert {
     /// The template for an element of the array.
@@ -24,25 +25,26 @@ impl Insert {
                 || ["--", "/*"].iter().any(|it| sql[at..].starts_with(it))
         };
         if sql.contains(['\\', '\0']) || unquoted(sql).any(is_obscure) {
-            return Err(FORM.into());
+            return Err(BAD_SYNTAX.into());
         }
         if sql.matches("${").count() != unquoted(sql).filter(|(_, c, _)| *c == '$').count() {
             return Err("has a placeholder in quotes: remove the quotes".into());
         }
-        let (table, columns, rest) = after(sql, &["insert", "into"]).and_then(parentheses).ok_or(FORM)?;
-        let (between, values, tail) = parentheses(rest).ok_or(FORM)?;
+        let (table, columns, rest) =
+            strip_keywords(sql, &["insert", "into"]).and_then(parentheses).ok_or(BAD_SYNTAX)?;
+        let (between, values, tail) = parentheses(rest).ok_or(BAD_SYNTAX)?;
         let (columns, values) = (items(columns), items(values));
-        let has_known_tail = tail.is_empty() || after(tail, &["on", "conflict"]).is_some();
-        let is_table = table.split('.').all(|part| name(part).is_some());
+        let has_known_tail = tail.is_empty() || strip_keywords(tail, &["on", "conflict"]).is_some();
+        let is_table = table.split('.').all(|part| identifier(part).is_some());
         if !(is_table && between.eq_ignore_ascii_case("values") && has_known_tail && columns.len() == values.len()) {
-            return Err(FORM.into());
+            return Err(BAD_SYNTAX.into());
         }
         if tail.contains("${") {
             return Err("has a placeholder after ON CONFLICT: write EXCLUDED.COLUMN instead".into());
         }
         let (mut fields, mut selected) = (Vec::new(), Vec::new());
         for (column, value) in columns.iter().zip(values) {
-            let key = name(column).ok_or(FORM)?;
+            let key = identifier(column).ok_or(BAD_SYNTAX)?;
             if value.is_empty() || value.eq_ignore_ascii_case("default") {
                 return Err(format!("has no value for the column `{key}`: remove the column"));
             } else if placeholder(value).is_some_and(|(_, whole, _)| whole == value) {
@@ -65,7 +67,7 @@ impl Insert {
 }
 
 /// An identifier as PostgreSQL stores it.
-fn name(text: &str) -> Option<String> {
+fn identifier(text: &str) -> Option<String> {
     let quoted = text.strip_prefix('"').and_then(|it| it.strip_suffix('"'));
     let name = quoted.map_or_else(|| text.to_ascii_lowercase(), str::to_owned);
     let fits = |c: char| c.is_alphanumeric() || c == '_' || quoted.is_some() && " -".contains(c);
@@ -96,7 +98,9 @@ fn expression(mut text: &str, fields: &mut Vec<String>) -> Option<String> {
 fn cast(before: &str, next: &str) -> Option<&'static str> {
     let before = before.trim_end().to_ascii_lowercase();
     let function = before.strip_suffix('(').map(str::trim_end);
-    if next.starts_with("::") || function.is_some_and(|it| it.ends_with("cast")) && after(next, &["as"]).is_some() {
+    if next.starts_with("::")
+        || function.is_some_and(|it| it.ends_with("cast")) && strip_keywords(next, &["as"]).is_some()
+    {
         return Some("");
     }
     if next.starts_with(')') {

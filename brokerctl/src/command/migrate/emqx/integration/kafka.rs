@@ -35,7 +35,7 @@ pub(super) fn translate(draft: &mut Draft<'_>) -> Translated<()> {
 
     let key = Some(parameters.read("message.key", Some).unwrap_or("${.clientid}")).filter(|key| !key.is_empty());
     let body = text(parameters, "message.value").or(Some("${.}"));
-    draft.shape(SinkKind::Kafka, ShapeText { body, key, ..ShapeText::default() })?;
+    draft.set_templates(SinkKind::Kafka, ShapeText { body, key, ..ShapeText::default() })?;
     parameters.choice("message.timestamp", &["${.timestamp}", "${timestamp}"]);
     parameters.choice("partitions_limit", &["all_partitions"]);
     if key.is_none() {
@@ -44,6 +44,6 @@ pub(super) fn translate(draft: &mut Draft<'_>) -> Translated<()> {
     if text(parameters, "partition_strategy") != Some("key_dispatch") {
         draft.note("the key chooses the partition, where EMQX chooses one at random");
     }
-    login.map_or(Ok(()), |login| draft.login(login))?;
-    draft.tls(SinkKind::Kafka, has_tls)
+    login.map_or(Ok(()), |login| draft.set_login(login))?;
+    draft.set_tls(SinkKind::Kafka, has_tls)
 }

@@ -28,10 +28,10 @@ pub(super) fn read(config: &Node, paths: &Paths, report: &mut Report) -> Integra
     let (result, bridge_names, rule_names, sinks, targets, sources, rule_count) = Default::default();
     let mut translator =
         Translator { paths, report, result, bridge_names, rule_names, sinks, targets, sources, rule_count };
-    let channels = channel::all(config);
+    let channels = channel::find_all(config);
     let implied: Vec<_> = channels.iter().flat_map(|channel| translator.add_bridge(channel)).collect();
     for (id, node) in objects(config.get("rule_engine.rules")) {
-        translator.add_rule_of_emqx(&id, node);
+        translator.add_emqx_rule(&id, node);
         node.consume();
     }
     for (origin, definition) in implied {

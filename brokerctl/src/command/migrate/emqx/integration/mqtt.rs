@@ -22,21 +22,21 @@ pub(super) fn translate(draft: &mut Draft<'_>) -> Translated<()> {
     let has_tls = tls::is_enabled(connector) || address.starts_with("mqtts://");
     let server = server(address.trim_start_matches("mqtts://").trim_start_matches("mqtt://"), 1883)?;
     draft.section.set_text("address", &format!("mqtt{}://{server}", if has_tls { "s" } else { "" }));
-    draft.shape(SinkKind::Mqtt, ShapeText::default())?;
+    draft.set_templates(SinkKind::Mqtt, ShapeText::default())?;
     let line = match draft.channel.role {
-        Role::Source => fetch(draft, parameters, node.get("local").or_else(|| parameters.get("local")))?,
-        Role::Action => send(draft, parameters)?,
+        Role::Source => ingress(draft, parameters, node.get("local").or_else(|| parameters.get("local")))?,
+        Role::Action => egress(draft, parameters)?,
         Role::Bridge => return Err("the bridge has neither `ingress.remote` nor `egress.remote`: remove it".into()),
     };
     draft.forward(text(node, "local.topic"))?;
     draft.section.set("topic", format!("[{}]", toml_text(&line)));
-    session(draft)?;
-    draft.login(connector)?;
-    draft.tls(SinkKind::Mqtt, has_tls)
+    set_session_options(draft)?;
+    draft.set_login(connector)?;
+    draft.set_tls(SinkKind::Mqtt, has_tls)
 }
 
 /// Returns the line for `topic`.
-fn fetch(draft: &mut Draft<'_>, remote: &Node, local: Option<&Node>) -> Translated<String> {
+fn ingress(draft: &mut Draft<'_>, remote: &Node, local: Option<&Node>) -> Translated<String> {
     let (filter, qos) = (required(remote, "topic")?, remote.read("qos", number(0..=2)).unwrap_or(1));
     let line = format!("\"{filter}\" in {qos}");
     if filter.contains('"') || filter.contains(OUTGOING) || BridgeTopic::parse(&line).is_err() {
@@ -56,7 +56,7 @@ fn fetch(draft: &mut Draft<'_>, remote: &Node, local: Option<&Node>) -> Translat
         draft.add_rule("in", &source, json!({"function": "republish", "args": args}));
     }
     local.into_iter().for_each(Node::consume);
-    draft.lose(
+    draft.warn(
         "brokerd also publishes fetched messages under their remote topics, where subscribers and other rules get them. \
          Deny these topics in acl.conf if they are private, and remove any action that republishes to the same topic",
     );
@@ -64,12 +64,12 @@ fn fetch(draft: &mut Draft<'_>, remote: &Node, local: Option<&Node>) -> Translat
 }
 
 /// Returns the line for `topic`.
-fn send(draft: &mut Draft<'_>, remote: &Node) -> Translated<String> {
+fn egress(draft: &mut Draft<'_>, remote: &Node) -> Translated<String> {
     let qos = match text(remote, "qos").unwrap_or("1") {
         "0" => 0,
         "1" => 1,
         "2" => {
-            draft.lose("outgoing messages have QoS 1 instead of 2, so the receiver must accept duplicates");
+            draft.warn("outgoing messages have QoS 1 instead of 2, so the receiver must accept duplicates");
             1
         }
         _ => {
@@ -91,7 +91,7 @@ fn send(draft: &mut Draft<'_>, remote: &Node) -> Translated<String> {
 }
 
 /// Writes EMQX's defaults out where those of brokerd differ.
-fn session(draft: &mut Draft<'_>) -> Translated<()> {
+fn set_session_options(draft: &mut Draft<'_>) -> Translated<()> {
     let connector = draft.connector;
     let version = connector.choice("proto_ver", &["v4", "v5"]);
     draft.section.set_text("protocol", if version == Some("v5") { "5.0" } else { "3.1.1" });

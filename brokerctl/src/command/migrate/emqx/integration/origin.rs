@@ -1,13 +1,13 @@
 //! The parts of EMQX's configuration, and why one has no translation.
 
 use super::super::node::Node;
-use crate::command::migrate::report::{Place, Remark};
+use crate::command::migrate::report::{Location, Remark};
 
 /// A part of EMQX's configuration, as remarks name it.
 #[derive(Clone)]
 pub(super) struct Origin {
     pub(super) label: String,
-    pub(super) place: Place,
+    pub(super) place: Location,
     pub(super) is_active: bool,
 }
 

@@ -8,7 +8,7 @@ use super::draft::Draft;
 use super::insert::Insert;
 
 /// EMQX's statement for an action without `sql`.
-const DEFAULT: &str = "INSERT INTO t_mqtt_msg(msgid, topic, qos, payload, arrived) \
+const DEFAULT_SQL: &str = "INSERT INTO t_mqtt_msg(msgid, topic, qos, payload, arrived) \
                        VALUES (${id}, ${topic}, ${qos}, ${payload}, TO_TIMESTAMP((${timestamp} :: bigint)/1000))";
 
 pub(super) fn translate(draft: &mut Draft<'_>) -> Translated<()> {
@@ -23,14 +23,14 @@ pub(super) fn translate(draft: &mut Draft<'_>) -> Translated<()> {
         (true, true) => "verify-full",
     };
     draft.section.set_text("address", &format!("postgres://{server}/{database}?sslmode={mode}"));
-    let insert = Insert::translate(text(draft.parameters, "sql").unwrap_or(DEFAULT));
+    let insert = Insert::translate(text(draft.parameters, "sql").unwrap_or(DEFAULT_SQL));
     let Insert { body, statement } = insert.map_err(|why| format!("`sql` {why}"))?;
-    draft.shape(SinkKind::Postgres, ShapeText { body: Some(&body), ..ShapeText::default() })?;
+    draft.set_templates(SinkKind::Postgres, ShapeText { body: Some(&body), ..ShapeText::default() })?;
     draft.section.set_text("statement", &statement);
     draft.note(
         "values reach PostgreSQL as JSON. A missing value is NULL, a text that is valid JSON is read as JSON, and a \
          binary value fails the rule. For a bytea column, select base64_encode(...) and decode it in `statement`",
     );
-    draft.login(connector)?;
-    draft.tls(SinkKind::Postgres, tls::is_enabled(connector))
+    draft.set_login(connector)?;
+    draft.set_tls(SinkKind::Postgres, tls::is_enabled(connector))
 }

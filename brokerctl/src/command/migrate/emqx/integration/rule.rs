@@ -5,7 +5,7 @@ use serde_json::{Map, Value as Json, json};
 
 use super::super::connection::{Translated, text};
 use super::super::node::Node;
-use super::channel::family;
+use super::channel::canonical_type;
 use super::origin::Origin;
 use super::translator::{Target, Translator};
 use crate::command::migrate::report::Remark;
@@ -15,10 +15,10 @@ use crate::command::migrate::toml_text::{toml_string, toml_text};
 const KEYS: [&str; 6] = ["actions", "description", "enable", "metadata", "name", "sql"];
 
 impl Translator<'_> {
-    pub(super) fn add_rule_of_emqx(&mut self, id: &str, node: &Node) {
+    pub(super) fn add_emqx_rule(&mut self, id: &str, node: &Node) {
         let (label, is_active) = (format!("rule_engine.rules.{id}"), !node.is("enable", "false"));
         let origin = Origin { label, place: node.place.clone(), is_active };
-        let sql = self.with_new_sources(text(node, "sql").unwrap_or_default().trim());
+        let sql = self.rename_sources(text(node, "sql").unwrap_or_default().trim());
         for (key, _) in node.children().iter().filter(|(key, _)| !KEYS.contains(&&**key)) {
             self.refuse(&origin, &format!("brokerd's rules have no setting `{key}`: remove it"));
         }
@@ -40,7 +40,7 @@ impl Translator<'_> {
 
     /// `failure` comments the rule out.
     pub(super) fn add_rule(&mut self, origin: &Origin, mut definition: Definition, failure: Option<Remark>) {
-        let name = self.rule_names.take(&definition.id);
+        let name = self.rule_names.reserve(&definition.id);
         if std::mem::replace(&mut definition.id, name.clone()) != name {
             self.report.notes.push(origin.remark(&format!("the rule is called `{name}` in brokerd")));
         }
@@ -93,7 +93,7 @@ impl Translator<'_> {
     }
 
     /// Sources are in double quotes.
-    fn with_new_sources(&self, sql: &str) -> String {
+    fn rename_sources(&self, sql: &str) -> String {
         let renamed = |part: &str| {
             let name = ["$bridges/mqtt:", "$sources/mqtt:"].iter().find_map(|start| part.strip_prefix(start));
             let bridge = name.and_then(|name| self.sources.get(name));
@@ -108,7 +108,7 @@ impl Translator<'_> {
             return Err("an action has no function: write \"TYPE:NAME\", or the function republish or console".into());
         };
         let target = name.split_once(':').filter(|_| !node.is_object());
-        let target = target.map(|(kind, name)| self.targets.get(&(family(kind).to_owned(), name.to_owned())));
+        let target = target.map(|(kind, name)| self.targets.get(&(canonical_type(kind).to_owned(), name.to_owned())));
         match (name, target) {
             ("console", _) => Ok(Some(name.into())),
             ("republish", _) => Ok(Some(republish(node.get("args"), sql))),
@@ -153,7 +153,7 @@ fn section(definition: &Definition) -> Section {
         section.set_text("description", &definition.description);
     }
     section.set_text("sql", &definition.sql);
-    section.set("actions", format!("[{}]", definition.actions.iter().map(inline).collect::<Vec<_>>().join(", ")));
+    section.set("actions", format!("[{}]", definition.actions.iter().map(inline_toml).collect::<Vec<_>>().join(", ")));
     if !definition.enable {
         section.set("enable", false);
     }
@@ -161,7 +161,7 @@ fn section(definition: &Definition) -> Section {
 }
 
 /// An action or a part of it, in TOML.
-fn inline(value: &Json) -> String {
+fn inline_toml(value: &Json) -> String {
     match value {
         Json::String(text) => toml_text(text),
         Json::Object(fields) => {
@@ -170,7 +170,7 @@ fn inline(value: &Json) -> String {
             let mut fields: Vec<_> = fields.iter().collect();
             fields.sort_by_key(|(key, _)| !matches!(key.as_str(), "function" | "topic"));
             let fields: Vec<_> =
-                fields.iter().map(|(name, value)| format!("{} = {}", key(name), inline(value))).collect();
+                fields.iter().map(|(name, value)| format!("{} = {}", key(name), inline_toml(value))).collect();
             format!("{{ {} }}", fields.join(", "))
         }
         other => other.to_string(),

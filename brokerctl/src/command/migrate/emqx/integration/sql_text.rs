@@ -35,7 +35,7 @@ pub(super) fn items(text: &str) -> Vec<&str> {
 }
 
 /// The text after these keywords.
-pub(super) fn after<'t>(text: &'t str, keywords: &[&str]) -> Option<&'t str> {
+pub(super) fn strip_keywords<'t>(text: &'t str, keywords: &[&str]) -> Option<&'t str> {
     keywords.iter().try_fold(text.trim_start(), |text, keyword| {
         let (word, rest) = text.split_at_checked(keyword.len())?;
         let is_whole = !rest.starts_with(|c: char| c.is_alphanumeric() || c == '_');

@@ -32,7 +32,7 @@ pub(super) enum Target {
 pub(super) struct Names(HashSet<String>);
 
 impl Names {
-    pub(super) fn take(&mut self, wanted: &str) -> String {
+    pub(super) fn reserve(&mut self, wanted: &str) -> String {
         let allowed = |c: char| if c.is_ascii_alphanumeric() || c == '_' { c } else { '-' };
         let stem: String = wanted.chars().map(allowed).take(MAX_NAME).collect();
         let stem = if stem.is_empty() { "unnamed".to_owned() } else { stem };

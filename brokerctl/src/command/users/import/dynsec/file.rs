@@ -17,7 +17,7 @@ pub(super) struct File {
 
 #[derive(Debug, Default, Deserialize)]
 #[serde(default, deny_unknown_fields)]
-struct Parts {
+struct RawFile {
     defaultaclaccess: Value,
     clients: Vec<Value>,
     groups: Vec<Value>,
@@ -47,7 +47,7 @@ pub(super) struct Client {
     #[serde(rename = "textname")]
     pub(super) label: String,
     pub(super) disabled: bool,
-    pub(super) roles: Vec<Named>,
+    pub(super) roles: Vec<Reference>,
     /// Since 2.1, in the format of a password file.
     pub(super) encoded_password: String,
     /// In 2.0, the hash is separate from its salt and iterations.
@@ -63,8 +63,8 @@ pub(super) struct Client {
 pub(super) struct Group {
     #[serde(rename = "groupname")]
     pub(super) name: String,
-    pub(super) roles: Vec<Named>,
-    pub(super) clients: Vec<Named>,
+    pub(super) roles: Vec<Reference>,
+    pub(super) clients: Vec<Reference>,
     #[serde(rename = "textname")]
     _label: IgnoredAny,
     #[serde(rename = "textdescription")]
@@ -73,7 +73,7 @@ pub(super) struct Group {
 
 #[derive(Clone, Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub(super) struct Named {
+pub(super) struct Reference {
     #[serde(alias = "rolename", alias = "username")]
     pub(super) name: String,
     #[serde(default = "lowest")]
@@ -116,25 +116,25 @@ impl File {
             vec![format!("line {}: is not valid JSON, or not in the format of dynamic security", error.line())]
         })?;
         let mut mistakes = Vec::new();
-        let parts: Parts = part(&mut mistakes, "the file", in_lower_case(file));
+        let parts: RawFile = parse_part(&mut mistakes, "the file", normalize(file));
         let access =
             if parts.defaultaclaccess.is_null() { Value::Object(Default::default()) } else { parts.defaultaclaccess };
         let file = Self {
-            access: part(&mut mistakes, "`defaultACLAccess`", access),
-            clients: all(&mut mistakes, "client", parts.clients),
-            groups: all(&mut mistakes, "group", parts.groups),
-            roles: all(&mut mistakes, "role", parts.roles),
+            access: parse_part(&mut mistakes, "`defaultACLAccess`", access),
+            clients: parse_list(&mut mistakes, "client", parts.clients),
+            groups: parse_list(&mut mistakes, "group", parts.groups),
+            roles: parse_list(&mut mistakes, "role", parts.roles),
             anonymous: parts.anonymousgroup,
         };
         if mistakes.is_empty() { Ok(file) } else { Err(mistakes) }
     }
 }
 
-fn all<T: Default + DeserializeOwned>(mistakes: &mut Vec<String>, what: &str, values: Vec<Value>) -> Vec<T> {
-    (1..).zip(values).map(|(at, value)| part(mistakes, &format!("{what} {at} of the list"), value)).collect()
+fn parse_list<T: Default + DeserializeOwned>(mistakes: &mut Vec<String>, what: &str, values: Vec<Value>) -> Vec<T> {
+    (1..).zip(values).map(|(at, value)| parse_part(mistakes, &format!("{what} {at} of the list"), value)).collect()
 }
 
-fn part<T: Default + DeserializeOwned>(mistakes: &mut Vec<String>, place: &str, value: Value) -> T {
+fn parse_part<T: Default + DeserializeOwned>(mistakes: &mut Vec<String>, place: &str, value: Value) -> T {
     serde_json::from_value(value).unwrap_or_else(|error| {
         let error = error.to_string();
         let unknown = error.strip_prefix("unknown field `").and_then(|rest| rest.split_once('`'));
@@ -147,13 +147,13 @@ fn part<T: Default + DeserializeOwned>(mistakes: &mut Vec<String>, place: &str, 
 }
 
 /// Mosquitto ignores the case of field names, and treats null as absent.
-fn in_lower_case(value: Value) -> Value {
+fn normalize(value: Value) -> Value {
     match value {
         Value::Object(fields) => {
             let there = fields.into_iter().filter(|(_, value)| !value.is_null());
-            Value::Object(there.map(|(name, value)| (name.to_ascii_lowercase(), in_lower_case(value))).collect())
+            Value::Object(there.map(|(name, value)| (name.to_ascii_lowercase(), normalize(value))).collect())
         }
-        Value::Array(all) => Value::Array(all.into_iter().map(in_lower_case).collect()),
+        Value::Array(all) => Value::Array(all.into_iter().map(normalize).collect()),
         other => other,
     }
 }

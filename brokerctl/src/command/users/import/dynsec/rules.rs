@@ -11,41 +11,42 @@ pub(super) struct Rules<'f> {
     /// Whether a rule restricts what clients receive.
     limits_receiving: bool,
     /// Whether mosquitto 2.1 wrote the file. That version replaces `%u` and `%c` with names.
-    fills_in: bool,
+    has_placeholders: bool,
     /// First levels of topics that `#` does not match.
-    systems: BTreeSet<&'f str>,
+    dollar_levels: BTreeSet<&'f str>,
     /// Number of rules left out because they mean `%u` or `%c` literally.
-    pub(super) literal: usize,
+    pub(super) skipped: usize,
     /// Roles whose rules for shared subscriptions now allow less.
     narrowed: BTreeSet<String>,
 }
 
 impl<'f> Rules<'f> {
-    pub(super) fn of(file: &'f File) -> Self {
+    pub(super) fn new(file: &'f File) -> Self {
         let acls = || file.roles.iter().flat_map(|role| &role.acls);
         let first = acls().filter_map(|acl| acl.topic.split('/').next()).filter(|level| level.starts_with('$'));
         Self {
             file,
-            limits_receiving: !file.access.receive || acls().any(|acl| is(acl, "publishclientreceive") && !acl.allow),
-            fills_in: file.clients.iter().any(|client| !client.encoded_password.is_empty())
+            limits_receiving: !file.access.receive
+                || acls().any(|acl| has_kind(acl, "publishclientreceive") && !acl.allow),
+            has_placeholders: file.clients.iter().any(|client| !client.encoded_password.is_empty())
                 || file.roles.iter().any(|role| role.allowwildcardsubs.is_some()),
-            systems: first.filter(|level| *level != "$share").chain(["$CONTROL", "$SYS"]).collect(),
-            literal: 0,
+            dollar_levels: first.filter(|level| *level != "$share").chain(["$CONTROL", "$SYS"]).collect(),
+            skipped: 0,
             narrowed: BTreeSet::new(),
         }
     }
 
     /// The rules by descending priority. Literal filters of subscriptions come before all patterns.
-    pub(super) fn of_role(&mut self, role: &Role) -> Result<Vec<String>, String> {
+    pub(super) fn for_role(&mut self, role: &Role) -> Result<Vec<String>, String> {
         let mut lines = Vec::new();
         if role.allowwildcardsubs == Some(false) {
-            lines.push(format!("deny all subscribe-wildcards {}", self.everything(true)));
+            lines.push(format!("deny all subscribe-wildcards {}", self.covering_filters(true)));
         }
         // If two rules contradict each other, deny: mosquitto's choice depends on its version.
         let denials = role.acls.iter().filter(|acl| !acl.allow);
         let denied: HashSet<_> = denials.map(|acl| (acl.kind.to_ascii_lowercase(), &acl.topic)).collect();
         let mut acls: Vec<&Acl> = role.acls.iter().filter(|acl| !acl.topic.is_empty()).collect();
-        acls.sort_by_key(|acl| (!is(acl, "subscribeliteral"), Reverse(acl.priority)));
+        acls.sort_by_key(|acl| (!has_kind(acl, "subscribeliteral"), Reverse(acl.priority)));
         for acl in acls {
             let kind = acl.kind.to_ascii_lowercase();
             let (topic, allows) = (&acl.topic, !denied.contains(&(kind.clone(), &acl.topic)));
@@ -64,8 +65,8 @@ impl<'f> Rules<'f> {
                 continue;
             }
             let has_names = topic.split('/').any(|level| matches!(level, "%u" | "%c"));
-            if allows && has_names && (is_literal || !self.fills_in) {
-                self.literal += 1;
+            if allows && has_names && (is_literal || !self.has_placeholders) {
+                self.skipped += 1;
                 continue;
             }
             lines.push(format!("{} all {action} {}", verdict(allows), quoted(topic)));
@@ -82,21 +83,21 @@ impl<'f> Rules<'f> {
         if allows || !matches!(rest, "#" | "+/#") {
             self.narrowed.insert(format!("`{}`", role.name));
         }
-        let filters = if filter == "#" { self.everything(true) } else { quoted(filter) };
+        let filters = if filter == "#" { self.covering_filters(true) } else { quoted(filter) };
         (!allows).then(|| format!("deny all subscribe-shared {filters}"))
     }
 
     /// Rules for requests that no role decides. They also precede this broker's rules for all clients.
-    pub(super) fn otherwise(&self) -> Vec<String> {
+    pub(super) fn defaults(&self) -> Vec<String> {
         let Access { publish, receive, subscribe, .. } = self.file.access;
-        let rule = |allows, action| format!("{} all {action} {}", verdict(allows), self.everything(!allows));
+        let rule = |allows, action| format!("{} all {action} {}", verdict(allows), self.covering_filters(!allows));
         let received = (!receive).then(|| rule(false, "receive"));
         [rule(publish, "publish"), rule(subscribe, "subscribe")].into_iter().chain(received).collect()
     }
 
     /// Filters that together match all topics. Only a rule of its own may allow `$CONTROL`.
-    fn everything(&self, with_control: bool) -> String {
-        let systems = self.systems.iter().filter(|level| with_control || **level != "$CONTROL");
+    fn covering_filters(&self, with_control: bool) -> String {
+        let systems = self.dollar_levels.iter().filter(|level| with_control || **level != "$CONTROL");
         systems.fold("#".to_owned(), |all, level| format!("{all} {}", quoted(&format!("{level}/#"))))
     }
 
@@ -111,7 +112,7 @@ impl<'f> Rules<'f> {
             notes.push(format!(
                 "publishClientReceive ({}): mosquitto drops single messages that a client may not receive. Here its \
                  subscription is refused if it matches any such topic: let it subscribe only to what it may receive",
-                with(&|acl| is(acl, "publishclientreceive"))
+                with(&|acl| has_kind(acl, "publishclientreceive"))
             ));
         }
         let ends = |acl: &Acl| !acl.allow && acl.kind.to_ascii_lowercase().starts_with("unsubscribe");
@@ -131,17 +132,17 @@ impl<'f> Rules<'f> {
                 Vec::from_iter(self.narrowed.iter().cloned()).join(", ")
             ));
         }
-        if self.literal > 0 {
+        if self.skipped > 0 {
             notes.push(format!(
                 "{} rules with `%u` or `%c` were left out: mosquitto 2.0 takes these literally, so they matched nobody",
-                self.literal
+                self.skipped
             ));
         }
         notes
     }
 }
 
-fn is(acl: &Acl, kind: &str) -> bool {
+fn has_kind(acl: &Acl, kind: &str) -> bool {
     acl.kind.eq_ignore_ascii_case(kind)
 }
 

@@ -4,16 +4,16 @@ use serde_json::{Value, json};
 
 use super::*;
 
-fn about(one: &One) -> IdentityAbout {
+fn about(one: &Entry) -> IdentityAbout {
     one.row.about.clone().unwrap()
 }
 
 /// Imports a file in which the client `ann` has this one role. Returns the rules of the role, the default rules and the
 /// notes.
-fn one(access: &Value, role: Value) -> (Vec<String>, Vec<String>, Vec<String>) {
+fn import_role(access: &Value, role: Value) -> (Vec<String>, Vec<String>, Vec<String>) {
     let ann = json!({ "username": "ann", "encoded_password": "$argon2id$x", "roles": [{ "rolename": "r" }] });
     let found = read(&json!({ "defaultACLAccess": access, "clients": [ann], "roles": [role] }).to_string());
-    assert_eq!(found.mistakes, [""; 0]);
+    assert_eq!(found.errors, [""; 0]);
     (about(&found.groups[0]).rules, about(&found.groups[1]).rules, found.notes)
 }
 
@@ -21,7 +21,7 @@ fn acl(kind: &str, topic: &str, priority: i64, allow: bool) -> Value {
     json!({ "acltype": kind, "topic": topic, "priority": priority, "allow": allow })
 }
 
-const STOCK: &str =
+const DEFAULT_ACCESS: &str =
     r#"{ "publishClientSend": false, "publishClientReceive": true, "subscribe": false, "unsubscribe": true }"#;
 
 #[test]
@@ -43,18 +43,18 @@ fn roles_in_order_of_plugin() {
         "changeIndex": 7,
     });
     let found = read(&file.to_string());
-    assert_eq!(found.mistakes, [""; 0]);
+    assert_eq!(found.errors, [""; 0]);
     let [ann, bob, eve] = &found.users[..] else { panic!("{:?}", found.users) };
-    assert_eq!(about(ann).groups, ["high", "a", "b", "of early", "of late", DEFAULT]);
+    assert_eq!(about(ann).groups, ["high", "a", "b", "of early", "of late", DEFAULT_GROUP]);
     assert_eq!((&*ann.row.hash, &*about(ann).label), ("$7$101$c2E=$cHc=", "Ann"));
     assert_eq!((&*bob.row.hash, bob.row.is_disabled), ("$argon2id$x", true));
-    assert_eq!((about(bob).groups, about(bob).client_ids), (vec![DEFAULT.to_owned()], vec!["b1".to_owned()]));
+    assert_eq!((about(bob).groups, about(bob).client_ids), (vec![DEFAULT_GROUP.to_owned()], vec!["b1".to_owned()]));
     assert_eq!(eve.row.hash, "", "nobody comes in by a password without salt there either");
 }
 
 #[test]
-fn rules_of_stock_file() {
-    let stock = serde_json::from_str(STOCK).unwrap();
+fn rules_with_default_access() {
+    let stock = serde_json::from_str(DEFAULT_ACCESS).unwrap();
     let acls = [
         acl("subscribePattern", "a/%u/#", 0, true),
         acl("subscribePattern", "a b", 9, false),
@@ -64,7 +64,7 @@ fn rules_of_stock_file() {
         acl("unsubscribePattern", "#", 0, true),
         acl("publishClientSend", "p\"", 0, true),
     ];
-    let (rules, otherwise, notes) = one(&stock, json!({ "rolename": "r", "acls": acls }));
+    let (rules, otherwise, notes) = import_role(&stock, json!({ "rolename": "r", "acls": acls }));
     let wanted = [
         "deny all subscribe-exactly \"#\"",
         "allow all subscribe \"lit\"",
@@ -79,10 +79,10 @@ fn rules_of_stock_file() {
 }
 
 #[test]
-fn limits_named() {
+fn differences_are_noted() {
     let acls = [acl("publishClientReceive", "a/public", 0, true), acl("unsubscribePattern", "a", 0, false)];
     let role = json!({ "rolename": "r", "allowWildcardSubs": false, "acls": acls });
-    let (rules, otherwise, notes) = one(&json!({ "subscribe": true, "unsubscribe": true }), role);
+    let (rules, otherwise, notes) = import_role(&json!({ "subscribe": true, "unsubscribe": true }), role);
     let all = "# \"$CONTROL/#\" \"$SYS/#\"";
     assert_eq!(rules, [format!("deny all subscribe-wildcards {all}"), "allow all receive \"a/public\"".to_owned()]);
     assert_eq!(otherwise[1], "allow all subscribe # \"$SYS/#\"");
@@ -105,7 +105,7 @@ fn old_placeholders_allow_nothing() {
 }
 
 #[test]
-fn doubtful_file_refused_without_its_text() {
+fn invalid_file_is_refused_without_leaking_text() {
     let client = |more: &str| format!(r#"{{ "clients": [{{ "username": "ann", "password": "hunter2"{more} }}] }}"#);
     let role = |acl: &str| {
         format!(r#"{{ "clients": [{{ "username": "a" }}], "roles": [{{ "rolename": "r", "acls": [{acl}] }}] }}"#)
@@ -121,7 +121,7 @@ fn doubtful_file_refused_without_its_text() {
         ),
         (role(r#"{ "acltype": "retain", "topic": "a" }"#), "role `r`: `retain` is an unknown `acltype`"),
     ] {
-        let told = read(&text).mistakes.concat();
+        let told = read(&text).errors.concat();
         assert!(told.contains(wanted) && !told.contains("hunter2"), "{told}");
     }
 }

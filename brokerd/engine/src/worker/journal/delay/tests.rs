@@ -37,10 +37,10 @@ fn batch(number: u64, ops: Vec<Op>) -> Changes {
 }
 
 #[test]
-fn batch_waits_until_its_message_is_acknowledged_or_late() {
+fn batch_waits_for_puback_or_timeout() {
     let mut delay = WriteDelay::default();
     for seq in [1, 2] {
-        delay.expect(SID, seq, seq);
+        delay.expect_ack(SID, seq, seq);
         delay.push(batch(seq, vec![enqueue(seq)]), Time(10), DELAY);
     }
     assert!(delay.acknowledge(SID, 2));
@@ -52,7 +52,7 @@ fn batch_waits_until_its_message_is_acknowledged_or_late() {
 
 /// A crash may follow any batch. The session has only four packet identifiers, so it soon reuses them.
 #[test]
-fn store_only_lacks_acknowledged_messages() {
+fn only_acknowledged_messages_are_unwritten() {
     let (mut saved, mut written) = (0, 0);
     for seed in 1..=500_u64 {
         let mut state = seed.wrapping_mul(0x9e37_79b9_7f4a_7c15);
@@ -72,7 +72,7 @@ fn store_only_lacks_acknowledged_messages() {
                     (0, ..) => {
                         last_seq += 1;
                         if below(5) > 0 {
-                            delay.expect(SID, last_seq, number);
+                            delay.expect_ack(SID, last_seq, number);
                         }
                         enqueue(last_seq)
                     }
@@ -99,7 +99,7 @@ fn store_only_lacks_acknowledged_messages() {
                 assert_eq!(stored, expected, "seed {seed}, batch {}", changes.number);
             }
         }
-        assert!(delay.is_empty() && delay.outcomes.is_empty(), "seed {seed}");
+        assert!(delay.is_empty() && delay.ack_states.is_empty(), "seed {seed}");
         assert_eq!(stored, session, "seed {seed}");
         (saved, written) = (saved + unwritten.len(), written + last_seq as usize - unwritten.len());
     }

@@ -3,34 +3,36 @@
 
 pub(crate) mod pending;
 pub(crate) mod review;
-pub(crate) mod reviews;
+pub(crate) mod review_queue;
 
 use std::sync::Arc;
 
-use brokerd_access::auth::{Action, Answers, Credentials, Decisions, Known, Question, Recheck, Rules, Verdict};
+use brokerd_access::auth::{
+    Action, AuthzQuery, CacheView, Credentials, DecisionCache, Policy, QueryResults, Recheck, Verdict,
+};
 use brokerd_base::registry::Epoch;
 use mqtt::packet::Publish;
 use mqtt::session::Granted;
 use mqtt::{Qos, Time};
 use platform::hash::{HashMap, HashSet};
 
-use crate::worker::parts::authorizer::pending::{Key, Undecided};
-use crate::worker::parts::authorizer::reviews::Reviews;
+use crate::worker::parts::authorizer::pending::{PendingQueues, QueueKey};
+use crate::worker::parts::authorizer::review_queue::ReviewQueue;
 use crate::worker::sessions::entry::Entry;
 use crate::worker::sessions::table::{SessionHandle, Sessions};
 
 pub(crate) struct Authorizer {
     /// The worker's own reference, so that a message needs no lock. A review replaces it after a reload.
-    policy: Arc<Rules>,
+    policy: Arc<Policy>,
     /// The verdict about the PUBLISH that the worker is handling.
-    publication: Verdict,
+    publish_verdict: Verdict,
     /// The answers about the subscription that an operator is making. Its client may be offline.
-    for_operator: Option<Decisions>,
-    last_connection: u64,
-    reviews: Reviews,
-    pending: Undecided,
+    operator_answers: Option<DecisionCache>,
+    last_connection_id: u64,
+    reviews: ReviewQueue,
+    pending: PendingQueues,
     /// Connections that wait for the pending publications of their client's former connection.
-    successors: HashMap<Arc<str>, (SessionHandle, Epoch)>,
+    waiting_conns: HashMap<Arc<str>, (SessionHandle, Epoch)>,
 }
 
 /// The maximum number of filters of one SUBSCRIBE that sources are queried about. Further filters are refused.
@@ -38,41 +40,49 @@ pub(crate) const MAX_FILTERS: usize = 4096;
 
 /// Identifies the connection that sent a query, and distinguishes it from later connections of its session.
 #[derive(Clone, Copy)]
-pub(crate) struct Asker {
+pub(crate) struct Requester {
     pub(crate) session: SessionHandle,
     connection: u64,
 }
 
 impl Authorizer {
-    pub(crate) fn new(policy: Arc<Rules>) -> Self {
+    pub(crate) fn new(policy: Arc<Policy>) -> Self {
         let (publication, reviews, pending, successors) = <_>::default();
-        Self { policy, publication, for_operator: None, last_connection: 0, reviews, pending, successors }
+        Self {
+            policy,
+            publish_verdict: publication,
+            operator_answers: None,
+            last_connection_id: 0,
+            reviews,
+            pending,
+            waiting_conns: successors,
+        }
     }
 
     #[inline]
-    pub(crate) const fn policy(&self) -> &Arc<Rules> {
+    pub(crate) const fn policy(&self) -> &Arc<Policy> {
         &self.policy
     }
 
-    pub(crate) const fn replace_policy(&mut self, policy: Arc<Rules>) -> Arc<Rules> {
+    pub(crate) const fn replace_policy(&mut self, policy: Arc<Policy>) -> Arc<Policy> {
         std::mem::replace(&mut self.policy, policy)
     }
 
-    pub(crate) const fn reviews(&mut self) -> &mut Reviews {
+    pub(crate) const fn reviews(&mut self) -> &mut ReviewQueue {
         &mut self.reviews
     }
 
-    pub(crate) const fn pending(&mut self) -> &mut Undecided {
+    pub(crate) const fn pending(&mut self) -> &mut PendingQueues {
         &mut self.pending
     }
 
-    pub(crate) fn set_operator_answers(&mut self, answers: Option<Decisions>) {
-        self.for_operator = answers;
+    pub(crate) fn set_operator_answers(&mut self, answers: Option<DecisionCache>) {
+        self.operator_answers = answers;
     }
 
     /// The cached answers for the current request, including expired ones.
-    fn answers<'a>(&'a self, entry: &'a Entry) -> Known<'a> {
-        self.for_operator.as_ref().or_else(|| entry.decisions()).map_or_else(Known::default, Known::any)
+    fn answers<'a>(&'a self, entry: &'a Entry) -> CacheView<'a> {
+        self.operator_answers.as_ref().or_else(|| entry.decisions()).map_or_else(CacheView::default, CacheView::any)
     }
 
     /// Checks a PUBLISH before its session sees it, if there are external sources. `topic` is `None` for an unknown alias.
@@ -82,14 +92,16 @@ impl Authorizer {
         topic: Option<&str>,
         publish: &Publish<'_>,
         now: Time,
-    ) -> Option<Question> {
-        self.publication = Verdict::Deny;
-        let (check, known) =
-            (entry.check(Action::Publish(topic?), publish.qos, publish.retain), Known::at(entry.decisions(), now));
+    ) -> Option<AuthzQuery> {
+        self.publish_verdict = Verdict::Deny;
+        let (check, known) = (
+            entry.access_check(Action::Publish(topic?), publish.qos, publish.retain),
+            CacheView::at(entry.decisions(), now),
+        );
         let verdict = self.policy.check(&check, known);
         let question = if verdict == Verdict::Unknown { self.policy.question(&check, known) } else { None };
         if question.is_none() {
-            self.publication = verdict;
+            self.publish_verdict = verdict;
         }
         question
     }
@@ -97,14 +109,14 @@ impl Authorizer {
     #[inline]
     pub(crate) fn may_publish(&self, entry: &Entry, topic: &str) -> bool {
         match self.policy.has_authorizers() {
-            true => self.publication == Verdict::Allow,
+            true => self.publish_verdict == Verdict::Allow,
             false => self.policy.authorize(entry.session.client_id(), &entry.identity, Action::Publish(topic)),
         }
     }
 
     /// Why [`Self::may_publish`] has returned false.
     pub(crate) fn publish_verdict(&self) -> Verdict {
-        if self.policy.has_authorizers() { self.publication } else { Verdict::Deny }
+        if self.policy.has_authorizers() { self.publish_verdict } else { Verdict::Deny }
     }
 
     /// Checks the filters of a SUBSCRIBE before its session sees it.
@@ -114,10 +126,11 @@ impl Authorizer {
         filters: &mut dyn Iterator<Item = (String, Qos)>,
         max_qos: Qos,
         now: Time,
-    ) -> Vec<Question> {
-        let (known, mut questions, mut unchanged) = (Known::at(entry.decisions(), now), HashSet::default(), Vec::new());
+    ) -> Vec<AuthzQuery> {
+        let (known, mut questions, mut unchanged) =
+            (CacheView::at(entry.decisions(), now), HashSet::default(), Vec::new());
         for (number, (filter, qos)) in filters.enumerate() {
-            let check = entry.check(Action::Subscribe(without_exclusive(&filter)), qos.min(max_qos), false);
+            let check = entry.access_check(Action::Subscribe(without_exclusive(&filter)), qos.min(max_qos), false);
             match if number < MAX_FILTERS { self.policy.check(&check, known) } else { Verdict::Failed } {
                 Verdict::Allow | Verdict::Deny => {}
                 Verdict::Unknown => questions.extend(self.policy.question(&check, known)),
@@ -134,15 +147,16 @@ impl Authorizer {
 
     /// Whether a client may subscribe. External sources were asked before the session saw the request.
     pub(crate) fn check_subscription(&self, entry: Option<&Entry>, filter: &str, qos: Qos) -> Verdict {
-        let check =
-            |entry: &Entry| self.policy.check(&entry.check(Action::Subscribe(filter), qos, false), self.answers(entry));
+        let check = |entry: &Entry| {
+            self.policy.check(&entry.access_check(Action::Subscribe(filter), qos, false), self.answers(entry))
+        };
         entry.map_or(Verdict::Deny, check)
     }
 
     /// Handles a refused SUBSCRIBE for an existing subscription. Returns whether the subscription stays unchanged,
     /// because no source has denied it.
-    pub(crate) fn outlasts_refusal(&self, entry: &mut Entry, granted: &Granted) -> bool {
-        let check = entry.check(Action::Subscribe(granted.plain()), granted.options.qos, false);
+    pub(crate) fn keeps_subscription(&self, entry: &mut Entry, granted: &Granted) -> bool {
+        let check = entry.access_check(Action::Subscribe(granted.plain()), granted.options.qos, false);
         if matches!(self.policy.recheck(&check, self.answers(entry)), Recheck::Deny) {
             return false;
         }
@@ -155,36 +169,42 @@ impl Authorizer {
     }
 
     pub(crate) fn cause_of_denial(&self, entry: &Entry, action: Action<'_>, qos: Qos, retain: bool) -> String {
-        self.policy.cause(&entry.check(action, qos, retain), self.answers(entry))
+        self.policy.cause(&entry.access_check(action, qos, retain), self.answers(entry))
     }
 
     /// Begins a request of a connected client to the external sources.
-    pub(crate) fn begin_request(&mut self, entry: &mut Entry, slot: u32) -> Option<(Asker, Credentials)> {
+    pub(crate) fn begin_request(&mut self, entry: &mut Entry, slot: u32) -> Option<(Requester, Credentials)> {
         let (session, client) = (entry.handle(slot), entry.credentials(&self.policy));
-        self.last_connection += 1;
-        let connection = *entry.conn.as_mut()?.access.get_or_insert_default().id.get_or_insert(self.last_connection);
-        Some((Asker { session, connection }, client))
+        self.last_connection_id += 1;
+        let connection = *entry.conn.as_mut()?.access.get_or_insert_default().id.get_or_insert(self.last_connection_id);
+        Some((Requester { session, connection }, client))
     }
 
     /// Caches answers. Returns false if the requesting connection is gone.
-    pub(crate) fn learn(&self, sessions: &mut Sessions, asker: Asker, answers: Answers, now: Time) -> bool {
+    pub(crate) fn cache_answers(
+        &self,
+        sessions: &mut Sessions,
+        asker: Requester,
+        answers: QueryResults,
+        now: Time,
+    ) -> bool {
         let access =
             sessions.get_mut(asker.session).and_then(Entry::access_mut).filter(|it| it.id == Some(asker.connection));
         access.map(|access| self.policy.learn(&mut access.decisions, answers, now)).is_some()
     }
 
     /// Returns whether a connection must wait for the last messages and the will of its client's previous connection.
-    pub(crate) fn holds_back(&mut self, entry: &Entry, slot: u32) -> bool {
+    pub(crate) fn blocks_connection(&mut self, entry: &Entry, slot: u32) -> bool {
         let must_wait = self.pending.has(entry.session.client_id(), false);
         if must_wait {
-            self.successors.insert(entry.session.client_id().clone(), (entry.handle(slot), entry.will_epoch));
+            self.waiting_conns.insert(entry.session.client_id().clone(), (entry.handle(slot), entry.will_epoch));
         }
         must_wait
     }
 
     /// Ends the attempt for an empty queue of pending publications. Returns the connection that was waiting for it.
-    pub(crate) fn finish_pending(&mut self, key: Key) -> Option<(SessionHandle, Epoch)> {
-        let successor = if key.1 { None } else { self.successors.remove(&key.0) };
+    pub(crate) fn finish_pending(&mut self, key: QueueKey) -> Option<(SessionHandle, Epoch)> {
+        let successor = if key.1 { None } else { self.waiting_conns.remove(&key.0) };
         self.pending.finish(key);
         successor
     }
@@ -213,7 +233,7 @@ mod tests {
     }
 
     #[test]
-    fn policy_decides_on_publications_and_subscriptions() {
+    fn policy_authorizes_publish_and_subscribe() {
         let (authorizer, sessions) = (with_acl("topic write up/#\ntopic read down/#\n"), testing::sessions(&["pump"]));
         assert_eq!(
             ["up/1", "down/1"].map(|topic| authorizer.may_publish(sessions.at(0).unwrap(), topic)),

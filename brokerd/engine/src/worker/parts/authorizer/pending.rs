@@ -7,7 +7,7 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
-use brokerd_access::auth::{Action, Check, Decisions, Identity, Known, Question, Recheck};
+use brokerd_access::auth::{Action, AuthzQuery, CacheView, Check, DecisionCache, Identity, Recheck};
 use brokerd_base::registry::{Epoch, is_sent_once};
 use mqtt::{Message, Time};
 use platform::hash::HashSet;
@@ -21,12 +21,12 @@ pub(crate) const MAX_BYTES: usize = 16 << 20;
 /// The maximum number of clients, and of publications per client, in one turn.
 pub(crate) const MAX_PENDING_PER_TURN: usize = 256;
 /// How many failed queues are retried after each pause.
-const RETRIES: usize = 64;
+const RETRY_BATCH: usize = 64;
 /// Milliseconds after which a wait behind other clients counts as an outage, as when a whole fleet loses its network.
 const MAX_WAIT: u64 = 5000;
 
-pub(crate) struct Publication {
-    pub(crate) kind: Kind,
+pub(crate) struct PendingPublish {
+    pub(crate) kind: PendingKind,
     pub(crate) message: Message,
     pub(crate) identity: Identity,
     /// When it was due.
@@ -34,7 +34,7 @@ pub(crate) struct Publication {
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Kind {
+pub(crate) enum PendingKind {
     /// A will is outdated if its client has connected again. An outdated will gets only one attempt.
     Will {
         epoch: Epoch,
@@ -45,19 +45,19 @@ pub(crate) enum Kind {
         number: u64,
     },
     /// A message that was unread or unauthorized when its connection ended.
-    Last,
+    Unread,
 }
 
 /// A client id, and whether this is its queue of delayed messages. A new connection waits only for the other queue.
-pub(crate) type Key = (Arc<str>, bool);
+pub(crate) type QueueKey = (Arc<str>, bool);
 
 /// Each queue is either ready, running or failed.
 #[derive(Default)]
-pub(crate) struct Undecided {
-    queues: BTreeMap<Key, Queue>,
-    ready: VecDeque<Key>,
+pub(crate) struct PendingQueues {
+    queues: BTreeMap<QueueKey, Queue>,
+    ready: VecDeque<QueueKey>,
     /// May also contain queues that were already retried.
-    failed: VecDeque<Key>,
+    failed: VecDeque<QueueKey>,
     running: usize,
     bytes: usize,
     has_timer: bool,
@@ -65,17 +65,17 @@ pub(crate) struct Undecided {
 
 #[derive(Default)]
 struct Queue {
-    publications: VecDeque<Publication>,
+    publications: VecDeque<PendingPublish>,
     has_failed: bool,
 }
 
-impl Publication {
+impl PendingPublish {
     fn bytes(&self) -> usize {
-        if self.kind == Kind::Last { self.message.heap_size() + size_of::<Self>() } else { 0 }
+        if self.kind == PendingKind::Unread { self.message.heap_size() + size_of::<Self>() } else { 0 }
     }
 }
 
-impl Undecided {
+impl PendingQueues {
     pub(crate) fn is_empty(&self) -> bool {
         self.queues.is_empty()
     }
@@ -88,12 +88,12 @@ impl Undecided {
         !self.is_empty() && self.queues.contains_key(&(client_id.clone(), is_delayed))
     }
 
-    pub(crate) fn of(&self, key: &Key) -> impl Iterator<Item = &Publication> + use<'_> {
+    pub(crate) fn iter(&self, key: &QueueKey) -> impl Iterator<Item = &PendingPublish> + use<'_> {
         self.queues.get(key).into_iter().flat_map(|queue| &queue.publications)
     }
 
-    pub(crate) fn push(&mut self, client_id: &Arc<str>, publication: Publication) {
-        let key = (client_id.clone(), matches!(publication.kind, Kind::Delayed { .. }));
+    pub(crate) fn push(&mut self, client_id: &Arc<str>, publication: PendingPublish) {
+        let key = (client_id.clone(), matches!(publication.kind, PendingKind::Delayed { .. }));
         if !self.queues.contains_key(&key) {
             self.ready.push_back(key.clone());
         }
@@ -101,16 +101,16 @@ impl Undecided {
         self.queues.entry(key).or_default().publications.push_back(publication);
     }
 
-    fn pop(&mut self, key: &Key) -> Option<Publication> {
+    fn pop(&mut self, key: &QueueKey) -> Option<PendingPublish> {
         self.queues.get_mut(key)?.publications.pop_front().inspect(|publication| self.bytes -= publication.bytes())
     }
 
-    pub(crate) fn start(&mut self) -> Option<Key> {
+    pub(crate) fn start_next(&mut self) -> Option<QueueKey> {
         self.ready.pop_front_if(|_| self.running < MAX_RUNNING).inspect(|_| self.running += 1)
     }
 
     /// Ends the attempt for a queue. It has failed if publications are left. A success retries two failed queues.
-    pub(crate) fn finish(&mut self, key: Key) {
+    pub(crate) fn finish(&mut self, key: QueueKey) {
         self.running -= 1;
         if let Some(queue) = self.queues.get_mut(&key).filter(|queue| !queue.publications.is_empty()) {
             queue.has_failed = true;
@@ -126,9 +126,9 @@ impl Undecided {
         !self.is_empty() && !std::mem::replace(&mut self.has_timer, true)
     }
 
-    pub(crate) fn retry_some(&mut self) {
+    pub(crate) fn on_retry_timer(&mut self) {
         self.has_timer = false;
-        self.retry(RETRIES);
+        self.retry(RETRY_BATCH);
     }
 
     fn retry(&mut self, count: usize) {
@@ -144,7 +144,7 @@ impl Undecided {
         let key = (client_id.into(), false);
         let Some(queue) = self.queues.get_mut(&key) else { return };
         for publication in &mut queue.publications {
-            if let Kind::Will { is_outdated, .. } = &mut publication.kind {
+            if let PendingKind::Will { is_outdated, .. } = &mut publication.kind {
                 *is_outdated = true;
             }
         }
@@ -154,7 +154,7 @@ impl Undecided {
     }
 
     /// Empties all queues. Their attempts end as usual.
-    pub(crate) fn take_all(&mut self) -> Vec<(Arc<str>, Publication)> {
+    pub(crate) fn take_all(&mut self) -> Vec<(Arc<str>, PendingPublish)> {
         self.bytes = 0;
         let queues = self.queues.iter_mut();
         queues.flat_map(|(key, queue)| queue.publications.drain(..).map(|it| (key.0.clone(), it))).collect()
@@ -162,14 +162,14 @@ impl Undecided {
 }
 
 /// The next step for a queue of pending publications.
-pub(crate) enum Next {
+pub(crate) enum NextStep {
     /// The queue is empty.
     Finish,
     /// No source answers, so the queue waits for a retry.
     Wait,
-    Ask(Identity, Decisions, Vec<Question>),
+    Query(Identity, DecisionCache, Vec<AuthzQuery>),
     /// The first publication has left the queue. The flag says whether it is allowed.
-    Settle(Publication, bool),
+    Decided(PendingPublish, bool),
 }
 
 impl Authorizer {
@@ -178,7 +178,7 @@ impl Authorizer {
         client_id: &str,
         identity: &Identity,
         message: &Message,
-        known: Known<'_>,
+        known: CacheView<'_>,
     ) -> Recheck {
         // The id of a will or a delayed message has the time at which the node accepted it.
         if is_sent_once(message.id) && self.policy.had_revoked_token(identity, message.id.sequence) {
@@ -197,7 +197,7 @@ impl Authorizer {
         message: &Message,
         is_delayed: bool,
     ) -> bool {
-        let is_open = || match self.recheck_publication(client_id, identity, message, Known::default()) {
+        let is_open = || match self.recheck_publication(client_id, identity, message, CacheView::default()) {
             Recheck::Allow | Recheck::Deny => false,
             Recheck::Ask(_) => !self.policy.has_fresh_answers(identity),
             _ => true,
@@ -206,11 +206,16 @@ impl Authorizer {
     }
 
     /// `answers` are valid for one login of the client.
-    pub(crate) fn decide_pending(&mut self, key: &Key, answers: &mut Option<(Identity, Decisions)>, now: Time) -> Next {
-        let Some(first) = self.pending.of(key).next() else { return Next::Finish };
+    pub(crate) fn decide_pending(
+        &mut self,
+        key: &QueueKey,
+        answers: &mut Option<(Identity, DecisionCache)>,
+        now: Time,
+    ) -> NextStep {
+        let Some(first) = self.pending.iter(key).next() else { return NextStep::Finish };
         answers.take_if(|(identity, _)| *identity != first.identity);
-        let known = answers.as_ref().map_or_else(Known::default, |(_, decisions)| Known::any(decisions));
-        let was_allowed = first.kind != Kind::Last && self.policy.is_confirmed(&first.identity);
+        let known = answers.as_ref().map_or_else(CacheView::default, |(_, decisions)| CacheView::any(decisions));
+        let was_allowed = first.kind != PendingKind::Unread && self.policy.is_confirmed(&first.identity);
         // A delayed message may be late for other reasons, so it is never overdue.
         let is_overdue = !key.1 && now.since(first.since) > MAX_WAIT;
         let is_allowed = match self.recheck_publication(&key.0, &first.identity, &first.message, known) {
@@ -220,23 +225,24 @@ impl Authorizer {
             Recheck::Ask(_) if was_allowed && is_overdue => true,
             Recheck::Ask(_) => {
                 let (identity, decisions) =
-                    answers.take().unwrap_or_else(|| (first.identity.clone(), Decisions::default()));
-                let question = |it: &Publication| match self.recheck_publication(
+                    answers.take().unwrap_or_else(|| (first.identity.clone(), DecisionCache::default()));
+                let question = |it: &PendingPublish| match self.recheck_publication(
                     &key.0,
                     &identity,
                     &it.message,
-                    Known::any(&decisions),
+                    CacheView::any(&decisions),
                 ) {
                     Recheck::Ask(question) => Some(question),
                     _ => None,
                 };
-                let of_login = self.pending.of(key).take(MAX_PENDING_PER_TURN).take_while(|it| it.identity == identity);
-                let questions: HashSet<Question> = of_login.filter_map(question).collect();
-                return Next::Ask(identity, decisions, questions.into_iter().collect());
+                let of_login =
+                    self.pending.iter(key).take(MAX_PENDING_PER_TURN).take_while(|it| it.identity == identity);
+                let questions: HashSet<AuthzQuery> = of_login.filter_map(question).collect();
+                return NextStep::Query(identity, decisions, questions.into_iter().collect());
             }
-            _ if matches!(first.kind, Kind::Last | Kind::Will { is_outdated: true, .. }) => false,
-            _ => return Next::Wait,
+            _ if matches!(first.kind, PendingKind::Unread | PendingKind::Will { is_outdated: true, .. }) => false,
+            _ => return NextStep::Wait,
         };
-        self.pending.pop(key).map_or(Next::Finish, |publication| Next::Settle(publication, is_allowed))
+        self.pending.pop(key).map_or(NextStep::Finish, |publication| NextStep::Decided(publication, is_allowed))
     }
 }

@@ -1,13 +1,13 @@
 //! Finds the subscriptions and queued messages that a session may no longer have.
 
-use brokerd_access::auth::{Action, Decisions, Known, Question, Recheck};
+use brokerd_access::auth::{Action, AuthzQuery, CacheView, DecisionCache, Recheck};
 use mqtt::packet::SubscriptionOptions;
 use mqtt::session::Granted;
 use mqtt::trie::Trie;
 use mqtt::{Qos, Time, topic};
 use platform::hash::HashSet;
 
-use crate::worker::parts::authorizer::reviews::Priority;
+use crate::worker::parts::authorizer::review_queue::Priority;
 use crate::worker::parts::authorizer::{Authorizer, MAX_FILTERS, without_exclusive};
 use crate::worker::sessions::entry::Entry;
 use crate::worker::sessions::table::Sessions;
@@ -17,17 +17,17 @@ pub(crate) struct Findings {
     /// The numbers of ended subscriptions and dropped messages.
     pub(crate) subscriptions: u64,
     pub(crate) messages: u64,
-    pub(crate) questions: HashSet<Question>,
+    pub(crate) queries: HashSet<AuthzQuery>,
     pub(crate) is_unavailable: bool,
     pub(crate) is_suspended: bool,
 }
 
 impl Findings {
     /// Records a result that is still undecided. Returns whether the result is a denial.
-    fn note(&mut self, result: Recheck) -> bool {
+    fn record(&mut self, result: Recheck) -> bool {
         match result {
             Recheck::Deny => return true,
-            Recheck::Ask(question) if self.questions.len() < MAX_FILTERS => drop(self.questions.insert(question)),
+            Recheck::Ask(question) if self.queries.len() < MAX_FILTERS => drop(self.queries.insert(question)),
             Recheck::Allow | Recheck::Ask(_) => {}
             Recheck::Unavailable => self.is_unavailable = true,
             _ => self.is_suspended = true,
@@ -36,14 +36,14 @@ impl Findings {
     }
 
     pub(crate) fn are_final(&self) -> bool {
-        self.questions.is_empty() && !self.is_unavailable && !self.is_suspended
+        self.queries.is_empty() && !self.is_unavailable && !self.is_suspended
     }
 }
 
 struct Filters(Trie<()>);
 
 impl Filters {
-    fn of<'a>(subscriptions: impl Iterator<Item = &'a Granted>) -> Self {
+    fn new<'a>(subscriptions: impl Iterator<Item = &'a Granted>) -> Self {
         let mut trie = Trie::default();
         for filter in subscriptions.map(Granted::plain) {
             trie.insert(&topic::parse_share(filter).map_or(filter, |(_, inner)| inner).into(), ());
@@ -51,7 +51,7 @@ impl Filters {
         Self(trie)
     }
 
-    fn bring(&self, topic: &str) -> bool {
+    fn matches(&self, topic: &str) -> bool {
         let mut has_match = false;
         self.0.matches(topic, |()| has_match = true);
         has_match
@@ -59,7 +59,7 @@ impl Filters {
 }
 
 /// Limits per worker and second for routine reviews: checked subscriptions, and scanned slots.
-const ROUTINE_QUESTIONS: usize = 100;
+const ROUTINE_QUERIES: usize = 100;
 const ROUTINE_SLOTS: u32 = 4096;
 
 pub(crate) fn priority(entry: &Entry) -> Priority {
@@ -71,19 +71,19 @@ pub(crate) fn priority(entry: &Entry) -> Priority {
 }
 
 /// `offline` has the answers about a session without a connection.
-fn known<'a>(entry: &'a Entry, offline: Option<&'a Decisions>, now: Time) -> Known<'a> {
-    offline.map_or_else(|| Known::at(entry.decisions(), now), Known::any)
+fn cached_answers<'a>(entry: &'a Entry, offline: Option<&'a DecisionCache>, now: Time) -> CacheView<'a> {
+    offline.map_or_else(|| CacheView::at(entry.decisions(), now), CacheView::any)
 }
 
 impl Authorizer {
     /// Schedules the next connected clients, because a backend does not announce its changes. Call it once a second.
     /// Returns false if no routine review is due.
     pub(crate) fn add_routine_reviews(&mut self, sessions: &Sessions, now: Time) -> bool {
-        let Some(from) = self.policy.review_interval().and_then(|it| self.reviews.routine(now, it)) else {
+        let Some(from) = self.policy.review_interval().and_then(|it| self.reviews.routine_slot(now, it)) else {
             return false;
         };
         let (mut slot, mut questions) = (from, 0);
-        while slot < sessions.places().min(from + ROUTINE_SLOTS) && questions < ROUTINE_QUESTIONS {
+        while slot < sessions.slot_count().min(from + ROUTINE_SLOTS) && questions < ROUTINE_QUERIES {
             let is_due = |entry: &&Entry| entry.conn.is_some() && !self.policy.has_fresh_answers(&entry.identity);
             let subscriptions = sessions.at(slot).filter(is_due).map_or(0, |it| it.session.subscriptions().count());
             if subscriptions > 0 {
@@ -91,7 +91,7 @@ impl Authorizer {
             }
             (slot, questions) = (slot + 1, questions + subscriptions);
         }
-        self.reviews.continue_routine_at((slot < sessions.places()).then_some(slot));
+        self.reviews.continue_routine_at((slot < sessions.slot_count()).then_some(slot));
         true
     }
 
@@ -99,24 +99,24 @@ impl Authorizer {
     pub(crate) fn revoke_subscriptions(
         &self,
         entry: &mut Entry,
-        offline: Option<&Decisions>,
+        offline: Option<&DecisionCache>,
         now: Time,
         findings: &mut Findings,
     ) -> Vec<Granted> {
         // Only the store knows which unloaded messages belong to a group. The other members must get them, so a shared
         // subscription ends only when its client returns.
         let is_unloaded = entry.conn.is_none() && entry.session.waiting(0).any(|(.., body)| body.is_none());
-        let (known, mut denied, mut causes) = (known(entry, offline, now), Vec::new(), Vec::new());
+        let (known, mut denied, mut causes) = (cached_answers(entry, offline, now), Vec::new(), Vec::new());
         for granted in entry.session.subscriptions().filter(|granted| !(is_unloaded && granted.is_shared())) {
-            let check = entry.check(Action::Subscribe(granted.plain()), granted.options.qos, false);
-            if findings.note(self.policy.recheck(&check, known)) {
+            let check = entry.access_check(Action::Subscribe(granted.plain()), granted.options.qos, false);
+            if findings.record(self.policy.recheck(&check, known)) {
                 denied.push(granted.clone());
                 causes.push(self.policy.cause(&check, known));
             }
         }
         for (granted, cause) in denied.iter().zip(causes) {
             entry.session.forget_subscription(&granted.filter);
-            entry.history.refused("subscribe", topic::abbreviate_queue(&granted.filter), "revoked", &cause);
+            entry.history.record_refusal("subscribe", topic::abbreviate_queue(&granted.filter), "revoked", &cause);
         }
         denied
     }
@@ -127,7 +127,7 @@ impl Authorizer {
     pub(crate) fn forbidden_topics(
         &self,
         entry: &Entry,
-        offline: Option<&Decisions>,
+        offline: Option<&DecisionCache>,
         denied: &[Granted],
         now: Time,
         findings: &mut Findings,
@@ -137,15 +137,15 @@ impl Authorizer {
         if topics.is_empty() {
             return HashSet::default();
         }
-        let (remaining, denied) = (Filters::of(entry.session.subscriptions()), Filters::of(denied.iter()));
+        let (remaining, denied) = (Filters::new(entry.session.subscriptions()), Filters::new(denied.iter()));
         let is_denied = |topic: &&str| {
-            let check = entry.check(Action::Subscribe(topic), Qos::AtMostOnce, false);
-            match self.policy.recheck(&check, known(entry, offline, now)) {
+            let check = entry.access_check(Action::Subscribe(topic), Qos::AtMostOnce, false);
+            match self.policy.recheck(&check, cached_answers(entry, offline, now)) {
                 Recheck::Allow => false,
-                result => denied.bring(topic) || findings.note(result),
+                result => denied.matches(topic) || findings.record(result),
             }
         };
-        topics.into_iter().filter(|topic| !remaining.bring(topic)).filter(is_denied).map(Into::into).collect()
+        topics.into_iter().filter(|topic| !remaining.matches(topic)).filter(is_denied).map(Into::into).collect()
     }
 
     /// Returns whether the will is denied. A will is also checked when it is due. But a stopping node cannot query
@@ -153,7 +153,7 @@ impl Authorizer {
     pub(crate) fn review_will(
         &self,
         entry: &mut Entry,
-        offline: Option<&Decisions>,
+        offline: Option<&DecisionCache>,
         now: Time,
         findings: &mut Findings,
     ) -> bool {
@@ -162,13 +162,15 @@ impl Authorizer {
             return false;
         }
         let result = entry.session.will().map(|will| &will.message).map_or(Recheck::Allow, |will| {
-            self.policy
-                .recheck(&entry.check(Action::Publish(will.topic()), will.qos, will.retain), known(entry, offline, now))
+            self.policy.recheck(
+                &entry.access_check(Action::Publish(will.topic()), will.qos, will.retain),
+                cached_answers(entry, offline, now),
+            )
         });
         if is_open && matches!(result, Recheck::Allow) {
             self.policy.confirm(&mut entry.identity);
         }
-        (is_open || matches!(result, Recheck::Deny)) && findings.note(result)
+        (is_open || matches!(result, Recheck::Deny)) && findings.record(result)
     }
 
     /// Splits the postponed automatic subscriptions into those that the sources have decided, and the others.
@@ -178,13 +180,14 @@ impl Authorizer {
         max_qos: Qos,
         now: Time,
         findings: &mut Findings,
-    ) -> (Vec<Wanted>, Vec<Wanted>) {
+    ) -> (Vec<AutoFilter>, Vec<AutoFilter>) {
         entry.postponed().iter().cloned().partition(|(filter, options)| {
-            let check = entry.check(Action::Subscribe(without_exclusive(filter)), options.qos.min(max_qos), false);
-            let result = self.policy.recheck(&check, known(entry, None, now));
-            matches!(result, Recheck::Allow) || findings.note(result)
+            let check =
+                entry.access_check(Action::Subscribe(without_exclusive(filter)), options.qos.min(max_qos), false);
+            let result = self.policy.recheck(&check, cached_answers(entry, None, now));
+            matches!(result, Recheck::Allow) || findings.record(result)
         })
     }
 }
 
-pub(crate) type Wanted = (String, SubscriptionOptions);
+pub(crate) type AutoFilter = (String, SubscriptionOptions);

@@ -3,33 +3,33 @@
 
 use std::fmt::Display;
 
-use brokerd_access::auth::{Action, Known, Remedy};
-use brokerd_base::alarms::{Description, Repeated, named};
+use brokerd_access::auth::{Action, CacheView, Remedy};
+use brokerd_base::alarms::{Description, Repeated, command_with_name};
 use tokio::time::Instant;
 
 use crate::listener::Connected;
-use crate::worker::parts::client_log::{ANOTHERS, Caller, ClientLog, WILL_DENIED};
+use crate::worker::parts::client_log::{ClientInfo, ClientLog, FOREIGN_SESSION, WILL_DENIED};
 use crate::worker::sessions::table::SessionHandle;
 
-const SHOWN: usize = 100;
-const NOBODY: &str = "no user name";
+const MAX_NAME_CHARS: usize = 100;
+const NO_USER: &str = "no user name";
 
 impl ClientLog<'_> {
-    pub(crate) fn report_wrong_login(&self, caller: Caller<'_>, reason: &str) {
-        let Caller { listener, peer, client, user, .. } = caller;
+    pub(crate) fn report_wrong_login(&self, caller: ClientInfo<'_>, reason: &str) {
+        let ClientInfo { listener, peer, client, user, .. } = caller;
         let from = listener.peername(peer);
         let told = || {
             let client = client.unwrap_or_default();
-            let shown = short(client);
+            let shown = truncate(client);
             let who = match user {
-                Some(user) => format!("clients of user `{}`", short(user)),
+                Some(user) => format!("clients of user `{}`", truncate(user)),
                 None => "clients without a user name".to_owned(),
             };
             let (mend, next) = match reason {
-                ANOTHERS => ("Give each client its own id.".to_owned(), show(client)),
+                FOREIGN_SESSION => ("Give each client its own id.".to_owned(), show_command(client)),
                 WILL_DENIED => (
                     "Change the topic of its will, or allow it to publish there.".to_owned(),
-                    named("brokerctl trace client", client, "brokerctl clients list"),
+                    command_with_name("brokerctl trace client", client, "brokerctl clients list"),
                 ),
                 _ => {
                     let Remedy { what, next } = self.access.login_remedy(&listener.config, user, client);
@@ -39,7 +39,7 @@ impl ClientLog<'_> {
             let remedy = format!("The last one was `{shown}` from {from}. {mend}");
             (Description::new(format!("{who} are repeatedly refused: {reason}"), remedy), next)
         };
-        self.repeats.note(Repeated::Login, short(user.unwrap_or(NOBODY)), Instant::now(), told);
+        self.repeats.note(Repeated::Login, truncate(user.unwrap_or(NO_USER)), Instant::now(), told);
     }
 
     /// A client was refused for its certificate, before it could send a CONNECT.
@@ -70,12 +70,12 @@ impl ClientLog<'_> {
         let told = || {
             let from = conn.connected.peername();
             let what = Description::new(
-                format!("two clients use the client id `{}` and disconnect each other", short(id)),
+                format!("two clients use the client id `{}` and disconnect each other", truncate(id)),
                 format!("The last one disconnected was at {from}. Give each client its own id."),
             );
-            (what, show(id))
+            (what, show_command(id))
         };
-        self.repeats.note(Repeated::Takeover, short(id), Instant::now(), told);
+        self.repeats.note(Repeated::Takeover, truncate(id), Instant::now(), told);
     }
 
     pub(crate) fn report_denied(&self, slot: u32, action: Action<'_>, qos: mqtt::Qos, retain: bool) {
@@ -86,17 +86,17 @@ impl ClientLog<'_> {
                 Action::Publish(topic) => ("publish", topic),
                 Action::Subscribe(filter) | Action::Receive(filter) => ("subscribe", filter),
             };
-            let user = entry.username().map_or_else(String::new, |user| format!(" (user `{}`)", short(user)));
-            let known = entry.decisions().map_or_else(Known::default, Known::any);
-            let Remedy { what, next } = self.policy.remedy_for(&entry.check(action, qos, retain), known);
+            let user = entry.username().map_or_else(String::new, |user| format!(" (user `{}`)", truncate(user)));
+            let known = entry.decisions().map_or_else(CacheView::default, CacheView::any);
+            let Remedy { what, next } = self.policy.remedy_for(&entry.access_check(action, qos, retain), known);
             let statement = format!(
                 "client `{}`{user} repeatedly tries to {verb} to `{}` without permission",
-                short(id),
-                short(topic)
+                truncate(id),
+                truncate(topic)
             );
             (Description::new(statement, what), next)
         };
-        self.repeats.note(Repeated::Forbidden, short(id), Instant::now(), told);
+        self.repeats.note(Repeated::Forbidden, truncate(id), Instant::now(), told);
     }
 
     pub(crate) fn report_lost_messages(&self, session: SessionHandle) {
@@ -107,13 +107,13 @@ impl ClientLog<'_> {
             let why = if entry.conn.is_some() { "reads too slowly" } else { "is offline" };
             let limit = self.queue_limit(session.slot);
             let what = Description::new(
-                format!("client `{}` is losing messages: it {why}, and its queue is full", short(id)),
+                format!("client `{}` is losing messages: it {why}, and its queue is full", truncate(id)),
                 format!("Check the client, or raise the limit ({limit})."),
             )
             .field("queued_messages", entry.session.depths().2);
-            (what, show(id))
+            (what, show_command(id))
         };
-        self.repeats.note(Repeated::Lost, short(id), Instant::now(), told);
+        self.repeats.note(Repeated::Lost, truncate(id), Instant::now(), told);
     }
 
     /// A connected client hardly reads, and its queue is half full.
@@ -124,28 +124,28 @@ impl ClientLog<'_> {
         let told = || {
             let (from, waiting) = (conn.connected.peername(), entry.session.depths().2);
             let what = Description::new(
-                format!("client `{}` at {from} reads its messages too slowly", short(id)),
+                format!("client `{}` at {from} reads its messages too slowly", truncate(id)),
                 "The broker drops messages once its queue is full (persistence.queue_depth, queue_bytes). Check the \
                  client and its network, or run `brokerctl clients kick`, which also deletes its session with these \
                  messages.",
             )
             .field("queued_messages", waiting);
-            (what, show(id))
+            (what, show_command(id))
         };
-        self.repeats.note(Repeated::Slow, short(id), Instant::now(), told);
+        self.repeats.note(Repeated::Slow, truncate(id), Instant::now(), told);
     }
 
     /// A client's request exceeded a limit. `limit_texts` supplies the text.
-    pub(crate) fn report_limit(&self, caller: Caller<'_>, limit: &str) {
+    pub(crate) fn report_limit(&self, caller: ClientInfo<'_>, limit: &str) {
         let from = caller.listener.peername(caller.peer);
         let address = caller.peer.ip().to_string();
-        let who = short(caller.client.unwrap_or(&address));
+        let who = truncate(caller.client.unwrap_or(&address));
         let told = || {
             let what = Description::new(
                 format!("requests of `{who}` at {from} are repeatedly refused: {limit}"),
                 "Fix the client, or raise that limit.",
             );
-            (what, caller.client.map_or_else(|| "brokerctl clients list".to_owned(), show))
+            (what, caller.client.map_or_else(|| "brokerctl clients list".to_owned(), show_command))
         };
         self.repeats.note(Repeated::Limit, who, Instant::now(), told);
     }
@@ -170,22 +170,22 @@ impl ClientLog<'_> {
             let connected = |connected: &Connected| (connected.peername(), connected.through().id());
             let (from, listener) = entry.conn.as_ref().map(|conn| connected(&conn.connected)).unwrap_or_default();
             let what = Description::new(
-                format!("client `{}` at {from} sends faster than the broker reads from it", short(id)),
+                format!("client `{}` at {from} sends faster than the broker reads from it", truncate(id)),
                 format!(
                     "Limit such clients with `messages_rate` of listener {listener}, or disconnect this one with \
                      `brokerctl clients kick`, which also deletes its session."
                 ),
             );
-            (what, show(id))
+            (what, show_command(id))
         };
-        self.repeats.note(Repeated::Flood, short(id), Instant::now(), told);
+        self.repeats.note(Repeated::Flood, truncate(id), Instant::now(), told);
     }
 }
 
-fn short(text: &str) -> &str {
-    text.char_indices().nth(SHOWN).map_or(text, |(end, _)| &text[..end])
+fn truncate(text: &str) -> &str {
+    text.char_indices().nth(MAX_NAME_CHARS).map_or(text, |(end, _)| &text[..end])
 }
 
-fn show(client_id: &str) -> String {
-    named("brokerctl clients show", client_id, "brokerctl clients list")
+fn show_command(client_id: &str) -> String {
+    command_with_name("brokerctl clients show", client_id, "brokerctl clients list")
 }

@@ -9,7 +9,7 @@ pub(crate) mod refusal;
 use std::fmt::Display;
 use std::net::SocketAddr;
 
-use brokerd_access::auth::{Access, Rules};
+use brokerd_access::auth::{Access, Policy};
 use brokerd_base::alarms::Repeats;
 use brokerd_base::time::{NodeClock, wall_millis};
 use brokerd_base::trace;
@@ -24,12 +24,12 @@ use crate::worker::sessions::table::Sessions;
 use crate::worker::settings::Settings;
 
 /// The log target for normal connections and disconnections: `log.filter = "info,brokerd::clients=debug"`.
-const CLIENTS: &str = "brokerd::clients";
+const CLIENTS_TARGET: &str = "brokerd::clients";
 /// Milliseconds. An earlier takeover suggests two clients with the same id, or one that does not wait for its CONNACK.
-const SOON: u64 = 10_000;
+const QUICK_TAKEOVER: u64 = 10_000;
 pub(crate) const REFUSED: &str = "a client is refused";
-pub(crate) const OUT_OF_REACH: &str = "its session may be on a node that this one does not reach";
-pub(crate) const ANOTHERS: &str = "another user has a session of this client id";
+pub(crate) const SESSION_UNREACHABLE: &str = "its session may be on a node that this one does not reach";
+pub(crate) const FOREIGN_SESSION: &str = "another user has a session of this client id";
 pub(crate) const REVOKED: &str = "its certificate or its CA was revoked";
 pub(crate) const WILL_DENIED: &str = "not authorized to publish the will";
 
@@ -42,7 +42,7 @@ pub(crate) struct ClientLog<'a> {
     pub(crate) access: &'a Access,
     pub(crate) time: &'a NodeClock,
     pub(crate) limits: &'a SessionLimits,
-    pub(crate) policy: &'a Rules,
+    pub(crate) policy: &'a Policy,
     pub(crate) tracer: &'a Tracer,
 }
 
@@ -54,7 +54,7 @@ impl<'a> ClientLog<'a> {
     }
 
     pub(crate) fn connected(&self, slot: u32, session_present: bool) {
-        let is_logged = tracing::enabled!(target: CLIENTS, Level::DEBUG);
+        let is_logged = tracing::enabled!(target: CLIENTS_TARGET, Level::DEBUG);
         if !is_logged && !self.tracer.is_on() {
             return;
         }
@@ -63,7 +63,7 @@ impl<'a> ClientLog<'a> {
         let (client, user, waiting) = (&**entry.session.client_id(), entry.username(), entry.session.depths().2);
         let (peer, listener) = (conn.connected.peername(), conn.connected.listener());
         if is_logged {
-            tracing::debug!(target: CLIENTS, client, user, peer, listener, session_present, waiting, "client connected");
+            tracing::debug!(target: CLIENTS_TARGET, client, user, peer, listener, session_present, waiting, "client connected");
         }
         self.tracer.event(self.sessions, slot, "connected", None, |fields| {
             fields.text_if("user", user);
@@ -75,18 +75,18 @@ impl<'a> ClientLog<'a> {
     }
 
     pub(crate) fn disconnected(&self, slot: u32, closing: Closing) {
-        let is_logged = tracing::enabled!(target: CLIENTS, Level::DEBUG);
+        let is_logged = tracing::enabled!(target: CLIENTS_TARGET, Level::DEBUG);
         if !is_logged && !self.tracer.is_on() {
             return;
         }
         let Some(entry) = self.sessions.at(slot) else { return };
         let Some(conn) = &entry.conn else { return };
-        let (by, reason) = ending(closing);
+        let (by, reason) = close_reason(closing);
         let (client, user) = (&**entry.session.client_id(), entry.username());
         let (peer, listener) = (conn.connected.peername(), conn.connected.listener());
         let seconds = wall_millis().saturating_sub(entry.history.since()) / 1000;
         if is_logged {
-            tracing::debug!(target: CLIENTS, client, user, peer, listener, by, reason, seconds, "client disconnected");
+            tracing::debug!(target: CLIENTS_TARGET, client, user, peer, listener, by, reason, seconds, "client disconnected");
         }
         self.tracer.event(self.sessions, slot, "closed", None, |fields| {
             fields.text("by", by);
@@ -107,8 +107,8 @@ impl<'a> ClientLog<'a> {
                 fields.text("cause", cause);
             });
         }
-        let Some(unsaid) = self.log_limits.denied.allows(self.time.now()) else { return };
-        let Some(Caller { client, user, peer, listener, .. }) = self.caller(slot) else { return };
+        let Some(unsaid) = self.log_limits.denied.try_log(self.time.now()) else { return };
+        let Some(ClientInfo { client, user, peer, listener, .. }) = self.client_info(slot) else { return };
         let (peer, listener) = (listener.peername(peer), listener.id());
         tracing::info!(
             client,
@@ -131,10 +131,10 @@ impl<'a> ClientLog<'a> {
         if self.tracer.is_on() {
             self.tracer.event(self.sessions, slot, "limit", None, |fields| fields.text("reason", limit));
         }
-        let Some(caller) = self.caller(slot) else { return };
+        let Some(caller) = self.client_info(slot) else { return };
         self.report_limit(caller, limit);
-        let Some(unsaid) = self.log_limits.denied.allows(self.time.now()) else { return };
-        let Caller { client, user, peer, listener, .. } = caller;
+        let Some(unsaid) = self.log_limits.denied.try_log(self.time.now()) else { return };
+        let ClientInfo { client, user, peer, listener, .. } = caller;
         let (peer, listener) = (listener.peername(peer), listener.id());
         tracing::info!(client, user, peer, listener, reason = limit, unsaid, "{what}");
     }
@@ -143,7 +143,7 @@ impl<'a> ClientLog<'a> {
     #[cold]
     pub(crate) fn node_limit(&self, subject: &str, limit: &str) {
         self.report_node_limit(subject, limit);
-        let Some(unsaid) = self.log_limits.losing.allows(self.time.now()) else { return };
+        let Some(unsaid) = self.log_limits.losses.try_log(self.time.now()) else { return };
         tracing::info!(reason = limit, unsaid, "refusing more {subject}");
     }
 
@@ -152,11 +152,11 @@ impl<'a> ClientLog<'a> {
     pub(crate) fn takeover(&self, slot: u32) {
         let since = self.sessions.at(slot).map_or(0, |entry| entry.history.since());
         let lasted = wall_millis().saturating_sub(since);
-        if lasted >= SOON {
+        if lasted >= QUICK_TAKEOVER {
             return;
         }
-        let Some(unsaid) = self.log_limits.losing.allows(self.time.now()) else { return };
-        let Some(Caller { client, user, peer, listener, .. }) = self.caller(slot) else { return };
+        let Some(unsaid) = self.log_limits.losses.try_log(self.time.now()) else { return };
+        let Some(ClientInfo { client, user, peer, listener, .. }) = self.client_info(slot) else { return };
         let (peer, listener, seconds) = (listener.peername(peer), listener.id(), lasted / 1000);
         let reason = "another connection uses its client id: perhaps two clients have the same one";
         tracing::info!(client, user, peer, listener, seconds, reason, unsaid, "a client is taken over soon");
@@ -170,32 +170,32 @@ impl<'a> ClientLog<'a> {
         if dropped.checked_ilog10() == before.checked_ilog10() {
             return;
         }
-        let Some(unsaid) = self.log_limits.losing.allows(self.time.now()) else { return };
+        let Some(unsaid) = self.log_limits.losses.try_log(self.time.now()) else { return };
         let (client, user) = (&**entry.session.client_id(), entry.username());
         let (connected, waiting, reason) = (entry.conn.is_some(), entry.session.depths().2, "queue_full");
         let limit = self.queue_limit(slot);
         tracing::info!(client, user, connected, dropped, waiting, reason, limit, unsaid, "a client loses messages");
     }
 
-    pub(crate) fn caller(&self, slot: u32) -> Option<Caller<'a>> {
+    pub(crate) fn client_info(&self, slot: u32) -> Option<ClientInfo<'a>> {
         let entry = self.sessions.at(slot)?;
-        Some(Caller::of(&entry.conn.as_ref()?.connected, entry.session.client_id(), entry.username()))
+        Some(ClientInfo::new(&entry.conn.as_ref()?.connected, entry.session.client_id(), entry.username()))
     }
 
     pub(crate) fn closed(&self, slot: u32, reason: &dyn Display) {
-        if let Some(caller) = self.caller(slot) {
-            self.write("a client is closed", caller, reason);
+        if let Some(caller) = self.client_info(slot) {
+            self.log_refusal("a client is closed", caller, reason);
         }
     }
 
     /// Logs a client's refusal or disconnection, within the rate limit. Text from clients goes into quoted fields. So
     /// it cannot forge log lines or send control characters to a terminal.
-    pub(crate) fn write(&self, what: &str, caller: Caller<'_>, reason: &dyn Display) {
+    pub(crate) fn log_refusal(&self, what: &str, caller: ClientInfo<'_>, reason: &dyn Display) {
         if what == REFUSED && self.tracer.is_on() {
             self.tracer.refused(caller, reason);
         }
-        let Some(unsaid) = self.log_limits.refused.allows(self.time.now()) else { return };
-        let Caller { listener, peer, client, user, cause } = caller;
+        let Some(unsaid) = self.log_limits.refused.try_log(self.time.now()) else { return };
+        let ClientInfo { listener, peer, client, user, cause } = caller;
         let (peer, listener, reason) = (listener.peername(peer), listener.id(), reason.to_string());
         tracing::info!(client, user, peer, listener, reason, cause, unsaid, "{what}");
     }
@@ -208,18 +208,18 @@ impl<'a> ClientLog<'a> {
     }
 
     #[cold]
-    pub(crate) fn queue_refuses(&self, client: &str, waiting: usize) {
-        if let Some(unsaid) = self.log_limits.losing.allows(self.time.now()) {
+    pub(crate) fn queue_full(&self, client: &str, waiting: usize) {
+        if let Some(unsaid) = self.log_limits.losses.try_log(self.time.now()) {
             tracing::warn!(client, waiting, unsaid, "a queue is full, and its publishers are refused");
         }
     }
 }
 
 /// Which side has ended a connection, and why.
-pub(crate) fn ending(closing: Closing) -> (&'static str, String) {
+pub(crate) fn close_reason(closing: Closing) -> (&'static str, String) {
     match closing {
-        Closing::Normal => ("client", trace::ended(mqtt::ReasonCode::Success).to_owned()),
-        Closing::WithWill => ("client", trace::ended(mqtt::ReasonCode::DisconnectWithWill).to_owned()),
+        Closing::Normal => ("client", trace::disconnect_reason(mqtt::ReasonCode::Success).to_owned()),
+        Closing::WithWill => ("client", trace::disconnect_reason(mqtt::ReasonCode::DisconnectWithWill).to_owned()),
         Closing::Violation(violation) => ("node", violation.to_string()),
         Closing::Server(reason) => ("node", reason.text().to_owned()),
         Closing::Redirected => ("node", "the client must connect to another node".to_owned()),
@@ -228,7 +228,7 @@ pub(crate) fn ending(closing: Closing) -> (&'static str, String) {
 }
 
 #[derive(Clone, Copy)]
-pub(crate) struct Caller<'a> {
+pub(crate) struct ClientInfo<'a> {
     pub(crate) listener: &'a Listener,
     pub(crate) peer: SocketAddr,
     pub(crate) client: Option<&'a str>,
@@ -237,13 +237,13 @@ pub(crate) struct Caller<'a> {
     pub(crate) cause: Option<&'a str>,
 }
 
-impl<'a> Caller<'a> {
+impl<'a> ClientInfo<'a> {
     /// A client that has not sent a CONNECT yet.
-    pub(crate) const fn at(listener: &'a Listener, peer: SocketAddr) -> Self {
+    pub(crate) const fn from_address(listener: &'a Listener, peer: SocketAddr) -> Self {
         Self { listener, peer, client: None, user: None, cause: None }
     }
 
-    pub(crate) fn of(connected: &'a Connected, client: &'a str, user: Option<&'a str>) -> Self {
-        Self { client: Some(client), user, ..Self::at(connected.through(), connected.peer()) }
+    pub(crate) fn new(connected: &'a Connected, client: &'a str, user: Option<&'a str>) -> Self {
+        Self { client: Some(client), user, ..Self::from_address(connected.through(), connected.peer()) }
     }
 }

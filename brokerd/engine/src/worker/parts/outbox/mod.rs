@@ -4,13 +4,13 @@
 //!
 //! Other messages at QoS 1 pass through without a commit, if they have to wait for earlier ones or for the cluster.
 
-pub(crate) mod proofs;
+pub(crate) mod outbox_receipts;
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
 use brokerd_base::registry::{Audience, Replayed, is_delayed, is_from_outbox, is_sent_once, outbox_id};
-use brokerd_base::router::{Chosen, ForGroup, Ticket};
+use brokerd_base::router::{GroupDelivery, GroupTarget, Ticket};
 use brokerd_base::time::Reading;
 use mqtt::message::SharedMessage;
 use mqtt::{MessageId, Qos};
@@ -37,13 +37,13 @@ pub(crate) enum Receivers {
         publisher: Option<u64>,
         ticket: Option<Ticket>,
     },
-    Group(ForGroup),
+    Group(GroupDelivery),
     /// The plain subscribers of other nodes.
     Peers,
 }
 
 /// A message that an offline store has missed, with the groups that have received it.
-type Missed = (Replayed, Vec<Arc<str>>);
+type MissedMessage = (Replayed, Vec<Arc<str>>);
 
 #[derive(Default)]
 pub(crate) struct Outbox {
@@ -56,7 +56,7 @@ pub(crate) struct Outbox {
     bytes: usize,
     /// Messages for a shared group that wait until a member's session has moved.
     parked: Vec<(SessionHandle, Row)>,
-    missed: Vec<Missed>,
+    missed: Vec<MissedMessage>,
     missed_bytes: usize,
     last: u64,
     /// The numbers of the rows that the store may have, and whether they are for all subscribers.
@@ -151,7 +151,7 @@ impl Outbox {
         })
     }
 
-    pub(crate) fn close_deleted(&mut self, is_committed: impl Fn(u64) -> bool) {
+    pub(crate) fn forget_deleted(&mut self, is_committed: impl Fn(u64) -> bool) {
         while let Some((_, number)) = self.deleting.pop_front_if(|(batch, _)| is_committed(*batch)) {
             self.stored.remove(&number);
         }
@@ -177,11 +177,11 @@ impl Outbox {
 
     /// Keeps a message for the round in which an offline store returns. Returns the change that makes it outlive this
     /// process, or `None` at the limit.
-    pub(crate) fn keep_missed(
+    pub(crate) fn record_missed(
         &mut self,
         message: &SharedMessage,
         publisher: u64,
-        served: &[Chosen],
+        served: &[GroupTarget],
         clock: Reading,
     ) -> Option<Op> {
         if self.missed_bytes > MAX_BYTES {
@@ -201,7 +201,7 @@ impl Outbox {
         }))))
     }
 
-    pub(crate) fn take_missed(&mut self) -> Vec<Missed> {
+    pub(crate) fn take_missed(&mut self) -> Vec<MissedMessage> {
         self.missed_bytes = 0;
         std::mem::take(&mut self.missed)
     }
@@ -226,7 +226,7 @@ mod tests {
     }
 
     #[test]
-    fn uncommitted_row_holds_back_later_ones() {
+    fn uncommitted_row_blocks_later_rows() {
         let mut outbox = Outbox::default();
         outbox.push(row(Some(7), MAX_BYTES));
         outbox.push(row(None, 1));
@@ -240,11 +240,12 @@ mod tests {
         let (mut outbox, clock) = (Outbox::new(1, 0), Reading { now: mqtt::Time(0), wall: 0 });
         let store = |outbox: &mut Outbox, to| outbox.store(&row(None, 1).message, to, 4, clock).0.message.id;
         let first = store(&mut outbox, Receivers::All { retained_at: 0, from: None, publisher: None, ticket: None });
-        let second = store(&mut outbox, Receivers::Group(ForGroup { group: "g".into(), key: 0, hops: 0, floor: 0 }));
+        let second =
+            store(&mut outbox, Receivers::Group(GroupDelivery { group: "g".into(), key: 0, hops: 0, floor: 0 }));
         assert!(outbox.settle(first, 5).is_some());
-        outbox.close_deleted(|batch| batch < 5);
+        outbox.forget_deleted(|batch| batch < 5);
         assert_eq!((outbox.floor(), outbox.has_open_for_all(second.sequence)), (first.sequence, true));
-        outbox.close_deleted(|_| true);
+        outbox.forget_deleted(|_| true);
         assert_eq!((outbox.open_rows(), outbox.has_open_for_all(second.sequence)), (vec![second], false));
         outbox.clear();
         assert!(outbox.settle(second, 6).is_none() && store(&mut outbox, Receivers::Peers) > second);

@@ -6,24 +6,24 @@ pub(crate) mod order;
 use std::sync::Arc;
 
 use brokerd_base::metrics::Counters;
-use brokerd_base::registry::{ClientEvent, Epoch, EventDetails, LastWill, event_id, held_event, order_text};
+use brokerd_base::registry::{ClientEvent, Epoch, EventDetails, LastWill, event_id, last_event_key, order_text};
 use brokerd_base::time::wall_millis;
 use brokerd_config::HIDDEN_EVENTS;
 use mqtt::session::{Closing, Will};
 use mqtt::{Message, MessageId, Qos, ReasonCode};
 
-use crate::worker::parts::client_log::ending;
+use crate::worker::parts::client_log::close_reason;
 use crate::worker::parts::presence::order::EventOrder;
 use crate::worker::sessions::entry::Entry;
 
 /// Seconds in which a client of a failed node can reconnect without causing a `disconnected` event.
-pub(crate) const RETURN: u32 = 3;
+pub(crate) const RECONNECT_GRACE_SECS: u32 = 3;
 /// The disconnect reason for the clients of a failed node.
 pub(crate) const NODE_FAILED: &str = "its node failed";
 /// The MQTT 5 property Payload Format Indicator, set to UTF-8.
-const IS_TEXT: [u8; 2] = [1, 1];
+const UTF8_PAYLOAD: [u8; 2] = [1, 1];
 /// The maximum bytes of filters in one event. The rest follows in the next event.
-const FILTERS: usize = 64 << 10;
+const MAX_FILTER_BYTES: usize = 64 << 10;
 
 /// Why a connection has ended, in the words of EMQX.
 fn disconnect_cause(closing: Closing, is_discarding: bool) -> String {
@@ -48,13 +48,13 @@ fn disconnect_cause(closing: Closing, is_discarding: bool) -> String {
 }
 
 fn event_message(event: &ClientEvent, topic: &str) -> Message {
-    let mut message = Message::new(topic, &IS_TEXT, &event.to_json());
+    let mut message = Message::new(topic, &UTF8_PAYLOAD, &event.to_json());
     message.qos = Qos::AtLeastOnce;
     message
 }
 
 /// The client ids and epochs of connections that ended with their node.
-pub(crate) type Former = Vec<(Arc<str>, Epoch)>;
+pub(crate) type InterruptedClients = Vec<(Arc<str>, Epoch)>;
 
 pub(crate) struct PresenceEvents {
     node: Arc<str>,
@@ -65,7 +65,7 @@ pub(crate) struct PresenceEvents {
     last_number: u64,
     order: EventOrder,
     /// The connections that restored sessions had. Their last events wait for the end of the start or import.
-    interrupted: Former,
+    interrupted: InterruptedClients,
 }
 
 impl PresenceEvents {
@@ -78,7 +78,7 @@ impl PresenceEvents {
         self.is_on
     }
 
-    pub(crate) const fn turn_on_if(&mut self, is_needed: bool) {
+    pub(crate) const fn enable_if(&mut self, is_needed: bool) {
         self.is_on |= is_needed;
     }
 
@@ -104,7 +104,7 @@ impl PresenceEvents {
     }
 
     /// Takes up to `limit` interrupted clients, and returns whether more are left.
-    pub(crate) fn take_interrupted(&mut self, limit: usize) -> (Former, bool) {
+    pub(crate) fn take_interrupted(&mut self, limit: usize) -> (InterruptedClients, bool) {
         match self.interrupted.len().saturating_sub(limit) {
             0 => (std::mem::take(&mut self.interrupted), false),
             rest => (self.interrupted.split_off(rest), true),
@@ -142,7 +142,7 @@ impl PresenceEvents {
     /// Completes an event that was made while the connection still existed.
     pub(crate) fn disconnected(&self, mut event: ClientEvent, closing: Closing) -> ClientEvent {
         (event.reason, event.details.cause) =
-            (Some(ending(closing).1), Some(disconnect_cause(closing, self.is_discarding)));
+            (Some(close_reason(closing).1), Some(disconnect_cause(closing, self.is_discarding)));
         event
     }
 
@@ -158,11 +158,11 @@ impl PresenceEvents {
         let event = ClientEvent { reason: Some(NODE_FAILED.to_owned()), ..self.event(entry, "disconnected")? };
         let message = event_message(&event, &event.topic());
         mqtt::topic::valid_name(message.topic()).then(|| LastWill {
-            client_id: held_event(&event.client),
+            client_id: last_event_key(&event.client),
             epoch: entry.will_epoch,
             user: None,
             ip: entry.identity.ip(),
-            will: Will { message, delay: RETURN, expiry: None },
+            will: Will { message, delay: RECONNECT_GRACE_SECS, expiry: None },
             session_expiry: u32::MAX,
             due_in: None,
         })
@@ -174,9 +174,9 @@ pub(crate) fn with_filters<'f>(
     event: &ClientEvent,
     filters: impl Iterator<Item = (&'f Arc<str>, Qos)>,
 ) -> Vec<ClientEvent> {
-    let (mut events, mut bytes) = (Vec::new(), FILTERS);
+    let (mut events, mut bytes) = (Vec::new(), MAX_FILTER_BYTES);
     for (filter, qos) in filters {
-        if bytes >= FILTERS {
+        if bytes >= MAX_FILTER_BYTES {
             events.push(event.clone());
             bytes = 0;
         }
@@ -209,7 +209,8 @@ mod tests {
 
     #[test]
     fn many_filters_are_split_over_events() {
-        let filters: Vec<Arc<str>> = ["a", "b", "c"].iter().map(|name| name.repeat(FILTERS / 2).into()).collect();
+        let filters: Vec<Arc<str>> =
+            ["a", "b", "c"].iter().map(|name| name.repeat(MAX_FILTER_BYTES / 2).into()).collect();
         let events = with_filters(&ClientEvent::default(), filters.iter().map(|filter| (filter, Qos::AtLeastOnce)));
         assert_eq!(
             events.iter().map(|it| (it.filters.len(), it.details.qos.len())).collect::<Vec<_>>(),
@@ -219,7 +220,7 @@ mod tests {
     }
 
     #[test]
-    fn interrupted_connection_has_an_event_until_its_client_returns() {
+    fn interrupted_event_ends_with_reconnect() {
         let (presence, sessions) = (PresenceEvents::new("n1".into()), testing::sessions(&["pump"]));
         let entry = sessions.at(0).unwrap();
         assert!(presence.interrupted(entry, Epoch(entry.epoch.0 + 1)).is_none());
@@ -230,7 +231,7 @@ mod tests {
     }
 
     #[test]
-    fn clean_start_is_the_cause_discarded() {
+    fn clean_start_has_cause_discarded() {
         let (mut presence, closing) = (PresenceEvents::new("n1".into()), Closing::Server(ReasonCode::SessionTakenOver));
         let causes = [false, true].map(|is_discarding| {
             presence.set_discarding(is_discarding);

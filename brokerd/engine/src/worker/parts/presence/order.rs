@@ -33,7 +33,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_events_of_an_earlier_connection_are_dropped() {
+    fn events_of_earlier_connection_are_dropped() {
         let (mut order, counters) = (EventOrder::default(), brokerd_base::metrics::Metrics::default().block());
         let events = [("a", 1, Some(1)), ("a", 2, Some(2)), ("a", 1, None), ("b", 1, None), ("a", 2, None)];
         let admitted =

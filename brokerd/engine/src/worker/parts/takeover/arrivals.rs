@@ -10,7 +10,7 @@ use mqtt::session::{CopyId, Delivery};
 use platform::hash::HashMap;
 
 use crate::worker::parts::takeover::gaps::{Gaps, MAX_RECEIVED};
-use crate::worker::parts::takeover::seen::{Noted, Seen};
+use crate::worker::parts::takeover::seen::{DuplicateFilter, InsertResult};
 use crate::worker::parts::takeover::watermarks::Watermarks;
 use crate::worker::sessions::table::{SessionHandle, Sessions};
 
@@ -35,7 +35,7 @@ pub(crate) fn watermarks_among(marks: &[MessageId]) -> impl Iterator<Item = Mess
 pub(crate) struct Arrivals {
     recent: HashMap<SessionHandle, Arrival>,
     /// The last message that this worker has received from each worker of each node.
-    heard: Watermarks,
+    received: Watermarks,
     gaps: Gaps,
 }
 
@@ -49,17 +49,17 @@ impl Arrivals {
     }
 
     pub(crate) fn begin(&mut self, session: SessionHandle, after: u64, serials: u32, is_collecting: bool) {
-        let (seen, marks, collected) = (Seen::default(), Watermarks::default(), Vec::new());
+        let (seen, marks, collected) = (DuplicateFilter::default(), Watermarks::default(), Vec::new());
         self.recent.insert(
             session,
             Arrival {
-                after,
+                last_moved_seq: after,
                 serials,
                 seen,
-                marks,
+                watermarks: marks,
                 is_collecting,
                 collected,
-                is_read: false,
+                is_queue_seen: false,
                 unreachable: BTreeSet::new(),
             },
         );
@@ -71,12 +71,12 @@ impl Arrivals {
 
     /// Merges the watermarks that arrived with a session into those of this worker. Otherwise a partition log would
     /// repeat these messages after the next move. By now, this worker has all earlier messages of the reachable nodes.
-    pub(crate) fn absorb(&mut self, session: SessionHandle, unreachable: &[NodeTag]) {
+    pub(crate) fn merge_watermarks(&mut self, session: SessionHandle, unreachable: &[NodeTag]) {
         let Some(arrival) = self.recent.get(&session) else { return };
-        for id in arrival.marks.all().chain(arrival.seen.plain().map(|(_, last)| last)) {
+        for id in arrival.watermarks.all().chain(arrival.seen.plain_ranges().map(|(_, last)| last)) {
             let node = NodeTag::of_message(id);
             if !unreachable.contains(&node) && !self.gaps.has(node, session) {
-                self.heard.hear(id);
+                self.received.advance(id);
             }
         }
     }
@@ -89,17 +89,17 @@ impl Arrivals {
         self.recent.get_mut(&session)
     }
 
-    pub(crate) fn hear(&mut self, id: MessageId) {
-        self.heard.hear(id);
+    pub(crate) fn record_received(&mut self, id: MessageId) {
+        self.received.advance(id);
     }
 
-    pub(crate) fn has_heard(&self, id: MessageId) -> bool {
-        self.heard.has(id)
+    pub(crate) fn has_received(&self, id: MessageId) -> bool {
+        self.received.covers(id)
     }
 
     pub(crate) fn forget_watermarks(&mut self, session: SessionHandle) {
         if let Some(arrival) = self.get_mut(session) {
-            arrival.marks = Watermarks::default();
+            arrival.watermarks = Watermarks::default();
         }
     }
 
@@ -108,13 +108,13 @@ impl Arrivals {
     ///
     /// The watermarks of this worker are not valid for an open gap.
     pub(crate) fn watermarks(&self, session: SessionHandle, own: MessageId, is_unreplicated: bool) -> Vec<MessageId> {
-        let (arrival, open) = (self.get(session), self.gaps.open_of(session).collect::<Vec<_>>());
+        let (arrival, open) = (self.get(session), self.gaps.open_nodes(session).collect::<Vec<_>>());
         let mut late = Watermarks::default();
         if let Some(arrival) = arrival.filter(|_| is_unreplicated) {
-            arrival.seen.plain().for_each(|(_, last)| late.hear(last));
+            arrival.seen.plain_ranges().for_each(|(_, last)| late.advance(last));
         }
-        let before = arrival.into_iter().flat_map(|arrival| arrival.marks.all());
-        let all = self.heard.all().chain(before).chain(late.all()).chain([own]);
+        let before = arrival.into_iter().flat_map(|arrival| arrival.watermarks.all());
+        let all = self.received.all().chain(before).chain(late.all()).chain([own]);
         let mut marks: Vec<_> = all.filter(|id| !open.contains(&NodeTag::of_message(*id))).collect();
         marks.extend(self.gaps.watermarks(session));
         marks.extend(open.into_iter().map(gap_marker));
@@ -124,7 +124,7 @@ impl Arrivals {
 
     /// Whether a session still needs the partition log of a node.
     pub(crate) fn has_open_gap(&self, session: SessionHandle) -> bool {
-        self.gaps.open_of(session).next().is_some()
+        self.gaps.open_nodes(session).next().is_some()
     }
 
     /// The duplicate filter of a session that has arrived recently.
@@ -135,9 +135,9 @@ impl Arrivals {
     /// Whether a recently arrived session already has this message. Call this once for each copy.
     pub(crate) fn is_duplicate(&mut self, session: SessionHandle, copy: CopyId, counters: &Counters) -> bool {
         let Some(arrival) = self.get_mut(session).filter(|_| copy.0.sequence != 0) else { return false };
-        let noted = arrival.seen.note(copy);
-        counters.add(Metric::DuplicateFilterFull, u64::from(noted == Noted::Unrecorded));
-        noted == Noted::Duplicate
+        let noted = arrival.seen.insert(copy);
+        counters.add(Metric::DuplicateFilterFull, u64::from(noted == InsertResult::Unrecorded));
+        noted == InsertResult::Duplicate
     }
 
     /// Like [`Self::is_duplicate`], but also true for a message that reached the session's previous node sooner, or that has
@@ -145,14 +145,14 @@ impl Arrivals {
     // These lookups are rare, so they stay out of the loop of a fan-out.
     #[cold]
     #[inline(never)]
-    pub(crate) fn withholds(
+    pub(crate) fn intercept(
         &mut self,
         session: SessionHandle,
         delivery: &Delivery,
         from: Option<u32>,
         counters: &Counters,
     ) -> bool {
-        self.get(session).is_some_and(|arrival| arrival.marks.has(delivery.message.id))
+        self.get(session).is_some_and(|arrival| arrival.watermarks.covers(delivery.message.id))
             || self.gaps.intercept(session, &delivery.message, from)
             || self.is_duplicate(session, delivery.copy_id(), counters)
     }
@@ -179,36 +179,36 @@ impl Arrivals {
 #[derive(Debug)]
 pub(crate) struct Arrival {
     /// Queue numbers above this one were assigned on this node.
-    after: u64,
+    last_moved_seq: u64,
     /// The number of subscriptions that moved with the session. Other nodes may forward messages only for these,
     /// because they did not know later ones.
     serials: u32,
-    seen: Seen,
+    seen: DuplicateFilter,
     /// What the session had received on its previous node.
-    marks: Watermarks,
+    watermarks: Watermarks,
     /// Whether the previous owner still forwards messages.
     is_collecting: bool,
     /// The messages that the previous owner has forwarded. Only this order is right if a publisher moves too.
     collected: Vec<CopyId>,
     /// Whether `seen` contains the messages that were queued when the session arrived.
-    is_read: bool,
+    is_queue_seen: bool,
     /// The nodes whose messages the move may have missed.
     unreachable: BTreeSet<NodeTag>,
 }
 
 impl Arrival {
     /// Sets what the session had received on its previous node.
-    pub(crate) fn set_received(&mut self, marks: Watermarks, seen: Seen) {
-        (self.marks, self.seen) = (marks, seen);
+    pub(crate) fn set_received(&mut self, marks: Watermarks, seen: DuplicateFilter) {
+        (self.watermarks, self.seen) = (marks, seen);
     }
 
     /// Records the gap markers of a page, and the single ids after them.
-    pub(crate) fn note_gaps(&mut self, marks: &[MessageId]) {
+    pub(crate) fn record_gaps(&mut self, marks: &[MessageId]) {
         for id in marks.iter().skip_while(|id| !is_gap_marker(id)) {
             if is_gap_marker(id) {
                 self.unreachable.insert(NodeTag::of_message(*id));
             } else {
-                self.seen.note((*id, None));
+                self.seen.insert((*id, None));
             }
         }
     }
@@ -219,19 +219,19 @@ impl Arrival {
 
     /// The nodes from which the session has received messages during its move.
     pub(crate) fn senders(&self) -> BTreeSet<NodeTag> {
-        self.seen.plain().filter(|(_, id)| !is_sent_once(*id)).map(|(_, id)| NodeTag::of_message(id)).collect()
+        self.seen.plain_ranges().filter(|(_, id)| !is_sent_once(*id)).map(|(_, id)| NodeTag::of_message(id)).collect()
     }
 
     /// The messages of a node's partition log that the session has received: watermarks, and single ids beyond them.
     pub(crate) fn received_from(&self, node: NodeTag) -> (Watermarks, BTreeSet<MessageId>) {
         let mut marks = Watermarks::default();
-        self.marks.all().filter(|id| NodeTag::of_message(*id) == node).for_each(|id| marks.hear(id));
+        self.watermarks.all().filter(|id| NodeTag::of_message(*id) == node).for_each(|id| marks.advance(id));
         let ids = self.ids(|id| NodeTag::of_message(id) == node || is_sent_once(id));
         (marks, ids.take(MAX_RECEIVED).collect())
     }
 
     fn ids(&self, is_wanted: impl Fn(MessageId) -> bool) -> impl Iterator<Item = MessageId> {
-        let ranges = self.seen.plain().filter(move |(_, last)| is_wanted(*last));
+        let ranges = self.seen.plain_ranges().filter(move |(_, last)| is_wanted(*last));
         ranges.flat_map(|(first, last)| (first..=last.sequence).map(move |sequence| MessageId { sequence, ..last }))
     }
 
@@ -239,7 +239,7 @@ impl Arrival {
         self.is_collecting
     }
 
-    pub(crate) fn note_collected(&mut self, copy: CopyId) {
+    pub(crate) fn record_collected(&mut self, copy: CopyId) {
         if self.is_collecting {
             self.collected.push(copy);
         }
@@ -248,17 +248,17 @@ impl Arrival {
     /// Returns the queue number after which to sort, and the order of the previous owner.
     pub(crate) fn end_collecting(&mut self) -> (u64, Vec<CopyId>) {
         self.is_collecting = false;
-        (self.after, std::mem::take(&mut self.collected))
+        (self.last_moved_seq, std::mem::take(&mut self.collected))
     }
 
-    pub(crate) const fn is_read(&self) -> bool {
-        self.is_read
+    pub(crate) const fn is_queue_seen(&self) -> bool {
+        self.is_queue_seen
     }
 
-    pub(crate) fn note_read(&mut self, queued: Vec<CopyId>) {
-        self.is_read = true;
+    pub(crate) fn record_queued(&mut self, queued: Vec<CopyId>) {
+        self.is_queue_seen = true;
         for copy in queued {
-            self.seen.note(copy); // a full filter is counted with the next delivery
+            self.seen.insert(copy); // a full filter is counted with the next delivery
         }
     }
 }

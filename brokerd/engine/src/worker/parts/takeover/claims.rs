@@ -10,7 +10,7 @@ use platform::hash::HashMap;
 
 #[derive(Debug, Default)]
 pub(crate) struct PendingClaims {
-    ids: HashMap<Arc<str>, Pending>,
+    ids: HashMap<Arc<str>, IdClaims>,
     /// The numbers of these claims, in order.
     open: VecDeque<u64>,
     last: u64,
@@ -19,7 +19,7 @@ pub(crate) struct PendingClaims {
 }
 
 #[derive(Debug, Default)]
-struct Pending {
+struct IdClaims {
     claims: usize,
     /// The highest epoch under which another node got the id meanwhile.
     superseded: Epoch,
@@ -36,7 +36,7 @@ impl PendingClaims {
         self.last
     }
 
-    pub(super) fn note_grant(&mut self, number: u64, owned: Owned) {
+    pub(super) fn record_grant(&mut self, number: u64, owned: Owned) {
         self.granted.insert(number, owned);
     }
 
@@ -77,7 +77,7 @@ impl PendingClaims {
         self.ids.get(client_id).is_some_and(|pending| pending.superseded > epoch)
     }
 
-    pub(super) fn note_clean_start(&mut self, client_id: &str, epoch: Epoch) {
+    pub(super) fn record_clean_start(&mut self, client_id: &str, epoch: Epoch) {
         if let Some(pending) = self.ids.get_mut(client_id) {
             pending.clean_since = pending.clean_since.max(epoch);
         }
@@ -97,7 +97,7 @@ impl PendingClaims {
         self.open.front().is_some_and(|first| *first <= last)
     }
 
-    pub(super) fn superseded(&mut self, client_id: &str, epoch: Epoch) {
+    pub(super) fn supersede(&mut self, client_id: &str, epoch: Epoch) {
         if let Some(pending) = self.ids.get_mut(client_id) {
             pending.superseded = pending.superseded.max(epoch);
         }
@@ -114,7 +114,7 @@ pub(crate) fn holder_of(principal: &Principal) -> Holder {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum By {
+pub(crate) enum ClaimKind {
     /// For a client, or for a session that a draining node offers. Later claims wait for this one.
     Client,
     /// For a session of a failed node. No other claim waits for it.
@@ -129,9 +129,9 @@ mod tests {
     fn id_lost_during_claim_is_remembered() {
         let (mut claims, id) = (PendingClaims::default(), Arc::from("pump"));
         let [first, second] = [(), ()].map(|()| claims.begin(&id));
-        claims.superseded("pump", Epoch(7));
-        claims.superseded("pump", Epoch(5));
-        claims.superseded("other", Epoch(9));
+        claims.supersede("pump", Epoch(7));
+        claims.supersede("pump", Epoch(5));
+        claims.supersede("other", Epoch(9));
         assert_eq!((claims.end(&id, first, None), claims.end(&id, second, Some(Epoch(6)))), (Epoch(7), Epoch(7)));
         let third = claims.begin(&id);
         assert_eq!(claims.end(&id, third, Some(Epoch(8))), Epoch(0));

@@ -11,13 +11,13 @@ use tokio::sync::{Mutex, Notify};
 /// Enough concurrent attempts to share commits and frames efficiently.
 const MAX_PER_NODE: usize = 256;
 /// A few long moves must not hold up a worker.
-const MIN: usize = 8;
+const MIN_LIMIT: usize = 8;
 /// A longer attempt was near its deadlines, and does not raise the limit.
-const QUICK: Duration = Duration::from_secs(2);
+const SLOW_ATTEMPT: Duration = Duration::from_secs(2);
 
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Attempt {
-    Took(Duration),
+    Succeeded(Duration),
     Failed,
 }
 
@@ -32,7 +32,7 @@ pub(crate) struct ConnectQueue {
 
 impl ConnectQueue {
     pub(crate) fn new(workers: usize) -> Self {
-        let max = (MAX_PER_NODE / workers).max(4 * MIN);
+        let max = (MAX_PER_NODE / workers).max(4 * MIN_LIMIT);
         Self { head: Arc::default(), attempt_ended: Arc::default(), in_progress: 0, limit: max, max }
     }
 
@@ -55,8 +55,8 @@ impl ConnectQueue {
     pub(crate) fn end(&mut self, attempt: Attempt) {
         self.in_progress -= 1;
         self.limit = match attempt {
-            Attempt::Took(time) => (self.limit + usize::from(time < QUICK)).min(self.max),
-            Attempt::Failed => (self.limit / 2).max(MIN),
+            Attempt::Succeeded(time) => (self.limit + usize::from(time < SLOW_ATTEMPT)).min(self.max),
+            Attempt::Failed => (self.limit / 2).max(MIN_LIMIT),
         };
         self.attempt_ended.notify_one();
     }
@@ -67,14 +67,16 @@ mod tests {
     use super::*;
 
     #[test]
-    fn limit_falls_with_failures_and_rises_with_quick_attempts() {
-        let (mut queue, quick) = (ConnectQueue::new(2), Attempt::Took(Duration::ZERO));
+    fn limit_adapts_to_attempt_results() {
+        let (mut queue, quick) = (ConnectQueue::new(2), Attempt::Succeeded(Duration::ZERO));
         let waves =
-            [quick, Attempt::Failed, Attempt::Took(QUICK), quick, quick, quick, quick, quick, quick].map(|attempt| {
-                let count = (0..).take_while(|_| queue.try_begin()).count();
-                (0..count).for_each(|_| queue.end(attempt));
-                count
-            });
+            [quick, Attempt::Failed, Attempt::Succeeded(SLOW_ATTEMPT), quick, quick, quick, quick, quick, quick].map(
+                |attempt| {
+                    let count = (0..).take_while(|_| queue.try_begin()).count();
+                    (0..count).for_each(|_| queue.end(attempt));
+                    count
+                },
+            );
         assert_eq!(waves, [128, 128, 8, 8, 16, 32, 64, 128, 128]);
     }
 }

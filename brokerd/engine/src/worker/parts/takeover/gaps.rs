@@ -26,11 +26,11 @@ pub(crate) const MAX_RECEIVED: usize = 1 << 16;
 pub(crate) type HeldMessage = (SharedMessage, Option<u32>);
 
 #[derive(Default)]
-pub(crate) struct Gaps(BTreeMap<NodeTag, Source>);
+pub(crate) struct Gaps(BTreeMap<NodeTag, NodeGaps>);
 
 /// The gaps in the messages of one node.
 #[derive(Default)]
-pub(crate) struct Source {
+pub(crate) struct NodeGaps {
     /// A filled gap stays for a while, because the node's queue repeats messages of its log.
     gaps: HashMap<SessionHandle, Gap>,
     /// The sessions for which the log is being read. Later ones would miss its first pages.
@@ -41,7 +41,7 @@ pub(crate) struct Source {
 }
 
 struct Gap {
-    marks: Watermarks,
+    watermarks: Watermarks,
     /// The messages that the session has received beyond `watermarks`.
     received: BTreeSet<MessageId>,
     /// When it was opened or filled.
@@ -62,7 +62,7 @@ impl Gaps {
         self.0.is_empty()
     }
 
-    pub(crate) fn source(&mut self, node: NodeTag) -> Option<&mut Source> {
+    pub(crate) fn for_node(&mut self, node: NodeTag) -> Option<&mut NodeGaps> {
         self.0.get_mut(&node)
     }
 
@@ -79,7 +79,7 @@ impl Gaps {
             return false;
         }
         let source = self.0.entry(node).or_default();
-        source.gaps.insert(session, Gap { marks, received, since: Instant::now() });
+        source.gaps.insert(session, Gap { watermarks: marks, received, since: Instant::now() });
         source.waiting.sessions.insert(session);
         source.is_unreachable = false; // until the next attempt
         true
@@ -96,19 +96,19 @@ impl Gaps {
     }
 
     /// The nodes whose logs a session has yet to read.
-    pub(crate) fn open_of(&self, session: SessionHandle) -> impl Iterator<Item = NodeTag> {
+    pub(crate) fn open_nodes(&self, session: SessionHandle) -> impl Iterator<Item = NodeTag> {
         self.0.iter().filter(move |(_, source)| source.is_open(session)).map(|(node, _)| *node)
     }
 
     pub(crate) fn watermarks(&self, session: SessionHandle) -> impl Iterator<Item = MessageId> {
-        self.of(session).flat_map(|gap| gap.marks.all())
+        self.for_session(session).flat_map(|gap| gap.watermarks.all())
     }
 
     pub(crate) fn received(&self, session: SessionHandle) -> impl Iterator<Item = MessageId> {
-        self.of(session).flat_map(|gap| gap.received.iter().copied().filter(|id| !gap.marks.has(*id)))
+        self.for_session(session).flat_map(|gap| gap.received.iter().copied().filter(|id| !gap.watermarks.covers(*id)))
     }
 
-    fn of(&self, session: SessionHandle) -> impl Iterator<Item = &Gap> {
+    fn for_session(&self, session: SessionHandle) -> impl Iterator<Item = &Gap> {
         self.0.values().filter_map(move |source| source.gaps.get(&session))
     }
 
@@ -121,9 +121,9 @@ impl Gaps {
         if is_sent_once(id) {
             return self.is_repeated(session, id);
         }
-        let Some(source) = self.source(NodeTag::of_message(id)) else { return false };
+        let Some(source) = self.for_node(NodeTag::of_message(id)) else { return false };
         let Some(gap) = source.gaps.get(&session) else { return false };
-        if gap.marks.has(id) || gap.received.contains(&id) {
+        if gap.watermarks.covers(id) || gap.received.contains(&id) {
             return true;
         }
         let readers = [&mut source.reading, &mut source.waiting].into_iter().find(|it| it.sessions.contains(&session));
@@ -137,7 +137,7 @@ impl Gaps {
 
     /// Records a will or a delayed message. Returns true for a duplicate. Its id does not show which logs have it.
     fn is_repeated(&mut self, session: SessionHandle, id: MessageId) -> bool {
-        let is_repeated = self.of(session).any(|gap| gap.received.contains(&id));
+        let is_repeated = self.for_session(session).any(|gap| gap.received.contains(&id));
         for source in self.0.values_mut() {
             match source.gaps.get_mut(&session) {
                 Some(gap) if gap.received.len() < MAX_RECEIVED => _ = gap.received.insert(id),
@@ -159,15 +159,15 @@ impl Gaps {
 
     /// Whether a session reads the log of `node`, and lacks this message. It counts as received from now on.
     pub(crate) fn admit(&mut self, node: NodeTag, session: SessionHandle, position: MessageId, id: MessageId) -> bool {
-        let source = self.source(node).filter(|source| source.reading.sessions.contains(&session));
+        let source = self.for_node(node).filter(|source| source.reading.sessions.contains(&session));
         let gap = source.and_then(|source| source.gaps.get_mut(&session));
-        let Some(gap) = gap.filter(|gap| !gap.marks.has(position)) else { return false };
-        gap.marks.hear(position);
+        let Some(gap) = gap.filter(|gap| !gap.watermarks.covers(position)) else { return false };
+        gap.watermarks.advance(position);
         if is_sent_once(id) { !self.is_repeated(session, id) } else { !gap.received.remove(&id) }
     }
 }
 
-impl Source {
+impl NodeGaps {
     fn is_open(&self, session: SessionHandle) -> bool {
         self.reading.sessions.contains(&session) || self.waiting.sessions.contains(&session)
     }
@@ -233,7 +233,7 @@ impl Source {
                 || self.reading.sessions.contains(session)
                 || self.waiting.sessions.contains(session);
             if !stays {
-                gap.marks.all().chain(gap.received.iter().copied()).for_each(|id| marks.hear(id));
+                gap.watermarks.all().chain(gap.received.iter().copied()).for_each(|id| marks.advance(id));
             }
             stays
         });

@@ -13,14 +13,14 @@ pub(crate) const MAX_SESSIONS: usize = 100_000;
 const TIMEOUT: Duration = Duration::from_secs(30);
 
 #[derive(Default)]
-pub(crate) struct LateMessages(HashMap<Arc<str>, Source>);
+pub(crate) struct LateMessages(HashMap<Arc<str>, LateSource>);
 
-struct Source {
+struct LateSource {
     node: Arc<str>,
     /// The sequence number of the last message from that node.
     after: u64,
     /// Whether a task is fetching the rest.
-    is_asked: bool,
+    is_fetching: bool,
     since: Instant,
 }
 
@@ -29,24 +29,24 @@ impl LateMessages {
     pub(crate) fn insert(&mut self, client_id: &Arc<str>, node: Arc<str>, after: u64) -> bool {
         let fits = self.0.len() < MAX_SESSIONS || self.0.contains_key(client_id);
         if fits {
-            self.0.insert(client_id.clone(), Source { node, after, is_asked: false, since: Instant::now() });
+            self.0.insert(client_id.clone(), LateSource { node, after, is_fetching: false, since: Instant::now() });
         }
         fits
     }
 
     /// Returns the sessions to fetch from `node`, except those that a task is already fetching.
     pub(crate) fn begin_requests(&mut self, node: &str) -> Vec<(Arc<str>, u64)> {
-        let ask = |(client_id, one): (&Arc<str>, &mut Source)| {
-            one.is_asked = true;
+        let ask = |(client_id, one): (&Arc<str>, &mut LateSource)| {
+            one.is_fetching = true;
             (client_id.clone(), one.after)
         };
-        self.0.iter_mut().filter(|(_, one)| *one.node == *node && !one.is_asked).map(ask).collect()
+        self.0.iter_mut().filter(|(_, one)| *one.node == *node && !one.is_fetching).map(ask).collect()
     }
 
     pub(crate) fn end_request(&mut self, node: &str, client_id: &str, after: u64, is_over: bool) {
         // The session may have come from another node meanwhile.
         let Some(one) = self.0.get_mut(client_id).filter(|one| *one.node == *node) else { return };
-        (one.after, one.is_asked) = (one.after.max(after), false);
+        (one.after, one.is_fetching) = (one.after.max(after), false);
         if is_over {
             self.0.remove(client_id);
         }
@@ -57,7 +57,7 @@ impl LateMessages {
     }
 
     /// The node that a session still waits for.
-    pub(crate) fn awaited(&self, client_id: &str) -> Option<&str> {
+    pub(crate) fn awaited_node(&self, client_id: &str) -> Option<&str> {
         self.0.get(client_id).filter(|one| one.since.elapsed() < TIMEOUT).map(|one| &*one.node)
     }
 

@@ -19,14 +19,14 @@ use mqtt::Time;
 use platform::hash::HashMap;
 use tokio::time::Instant;
 
-use crate::worker::parts::takeover::claims::{By, PendingClaims};
+use crate::worker::parts::takeover::claims::{ClaimKind, PendingClaims};
 use crate::worker::parts::takeover::connect_queue::ConnectQueue;
 use crate::worker::parts::takeover::late_messages::LateMessages;
 use crate::worker::sessions::entry::Entry;
 use crate::worker::sessions::table::SessionHandle;
 
 /// A session has several fetchers only if it changes owners faster than they can fetch it.
-const MAX_TAKERS: usize = 8;
+const MAX_FETCHERS: usize = 8;
 /// The maximum number of unfinished transfers to remember. Their clients try again.
 const MAX_UNFINISHED: usize = 1024;
 
@@ -37,22 +37,22 @@ pub(crate) struct Takeovers {
     adopting: PendingClaims,
     connect_queue: ConnectQueue,
     /// Claims without an answer. Their epochs may turn out lower than any other.
-    claiming: HashMap<Arc<str>, Vec<u64>>,
+    unanswered: HashMap<Arc<str>, Vec<u64>>,
 
     /// The epochs under which this node is fetching each session.
-    coming: HashMap<Arc<str>, Vec<Epoch>>,
-    leaving: HashMap<Arc<str>, Leaving>,
+    incoming: HashMap<Arc<str>, Vec<Epoch>>,
+    departures: HashMap<Arc<str>, Departure>,
     /// Sessions whose transfer did not end in time.
-    unfinished: HashMap<Arc<str>, Unfinished>,
+    unfinished: HashMap<Arc<str>, UnfinishedMove>,
     /// Sessions that their new owners did not fetch in time.
     unclaimed: Vec<SessionHandle>,
     /// Whether a task is deciding about them.
-    is_settling: bool,
+    is_resolving: bool,
     late: LateMessages,
 }
 
 #[derive(Clone, Debug)]
-pub(crate) struct Unfinished {
+pub(crate) struct UnfinishedMove {
     /// The node that has the session.
     pub(crate) node: String,
     /// When its client was refused for the first time.
@@ -61,16 +61,16 @@ pub(crate) struct Unfinished {
 
 /// A session that another node owns now.
 #[derive(Debug)]
-struct Leaving {
+struct Departure {
     since: Time,
     /// When the new owner last requested a page.
-    asked: Option<Time>,
+    last_fetch: Option<Time>,
     /// The epochs under which other nodes have requested it.
-    takers: Vec<Epoch>,
+    fetchers: Vec<Epoch>,
     /// The highest epoch under which a node has searched for it.
-    searcher: Epoch,
+    search_epoch: Epoch,
     /// Whether the session is live on its new owner.
-    is_told: bool,
+    is_confirmed: bool,
     /// The encoded record, kept while it is sent in chunks. Encoding it again could give a different result.
     record: Bytes,
 }
@@ -81,13 +81,13 @@ impl Takeovers {
             pending: PendingClaims::default(),
             adopting: PendingClaims::default(),
             connect_queue: ConnectQueue::new(workers),
-            claiming: HashMap::default(),
+            unanswered: HashMap::default(),
 
-            coming: HashMap::default(),
-            leaving: HashMap::default(),
+            incoming: HashMap::default(),
+            departures: HashMap::default(),
             unfinished: HashMap::default(),
             unclaimed: Vec::new(),
-            is_settling: false,
+            is_resolving: false,
             late: LateMessages::default(),
         }
     }
@@ -104,7 +104,7 @@ impl Takeovers {
         &mut self.late
     }
 
-    pub(crate) fn note_unfinished(&mut self, client_id: &Arc<str>, transfer: Unfinished) {
+    pub(crate) fn record_unfinished(&mut self, client_id: &Arc<str>, transfer: UnfinishedMove) {
         if self.unfinished.len() >= MAX_UNFINISHED {
             // The registrar still knows the claims of these clients, so their next attempts search all nodes.
             let oldest = self.unfinished.values().map(|one| one.since).min();
@@ -113,75 +113,82 @@ impl Takeovers {
         self.unfinished.insert(client_id.clone(), transfer);
     }
 
-    pub(crate) fn take_unfinished(&mut self, client_id: &str) -> Option<Unfinished> {
+    pub(crate) fn take_unfinished(&mut self, client_id: &str) -> Option<UnfinishedMove> {
         self.unfinished.remove(client_id)
     }
 
     /// Returns whether the caller must start the task that decides about unclaimed sessions.
     pub(crate) fn push_unclaimed(&mut self, session: SessionHandle) -> bool {
         self.unclaimed.push(session);
-        !std::mem::replace(&mut self.is_settling, true)
+        !std::mem::replace(&mut self.is_resolving, true)
     }
 
     pub(crate) fn pop_unclaimed(&mut self) -> Option<SessionHandle> {
         self.unclaimed.pop()
     }
 
-    pub(crate) const fn end_settling(&mut self) {
-        self.is_settling = false;
+    pub(crate) const fn end_resolving(&mut self) {
+        self.is_resolving = false;
     }
 
     #[cfg(test)]
-    pub(crate) const fn is_settling(&self) -> bool {
-        self.is_settling
+    pub(crate) const fn is_resolving(&self) -> bool {
+        self.is_resolving
     }
 
     /// Whether an earlier owner on this node is still fetching the session.
     pub(crate) fn has_earlier(&self, client_id: &str, epoch: Epoch) -> bool {
-        self.coming.get(client_id).is_some_and(|epochs| epochs.iter().any(|one| *one < epoch))
+        self.incoming.get(client_id).is_some_and(|epochs| epochs.iter().any(|one| *one < epoch))
     }
 
     /// Whether a claim with a number up to `last` has no answer yet.
     pub(crate) fn is_claiming(&self, client_id: &str, last: u64) -> bool {
-        self.claiming.get(client_id).is_some_and(|claims| claims.iter().any(|one| *one <= last))
+        self.unanswered.get(client_id).is_some_and(|claims| claims.iter().any(|one| *one <= last))
     }
 
     /// Whether an earlier owner on this node is fetching the session, or may be about to.
     pub(crate) fn is_busy(&self, client_id: &str, epoch: Epoch) -> bool {
-        self.has_earlier(client_id, epoch) || self.claiming.contains_key(client_id)
+        self.has_earlier(client_id, epoch) || self.unanswered.contains_key(client_id)
     }
 
-    pub(crate) fn begin(&mut self, client_id: &Arc<str>, epoch: Epoch) {
-        self.coming.entry(client_id.clone()).or_default().push(epoch);
+    pub(crate) fn begin_transfer(&mut self, client_id: &Arc<str>, epoch: Epoch) {
+        self.incoming.entry(client_id.clone()).or_default().push(epoch);
     }
 
-    pub(crate) fn end(&mut self, client_id: &str, epoch: Epoch) {
-        let Some(epochs) = self.coming.get_mut(client_id) else { return };
+    pub(crate) fn end_transfer(&mut self, client_id: &str, epoch: Epoch) {
+        let Some(epochs) = self.incoming.get_mut(client_id) else { return };
         epochs.retain(|one| *one != epoch);
         if epochs.is_empty() {
-            self.coming.remove(client_id);
+            self.incoming.remove(client_id);
         }
     }
 
-    pub(crate) fn leaves(&mut self, client_id: &Arc<str>, now: Time) {
+    pub(crate) fn begin_departure(&mut self, client_id: &Arc<str>, now: Time) {
         let (asked, takers, is_told, record) = (None, Vec::new(), false, Bytes::new());
-        let leaving = Leaving { since: now, asked, takers, searcher: Epoch::default(), is_told, record };
-        self.leaving.insert(client_id.clone(), leaving);
+        let leaving = Departure {
+            since: now,
+            last_fetch: asked,
+            fetchers: takers,
+            search_epoch: Epoch::default(),
+            is_confirmed: is_told,
+            record,
+        };
+        self.departures.insert(client_id.clone(), leaving);
     }
 
     /// Records a request for a page. Returns the milliseconds since the departure began. A request with `is_drained`
     /// shows that the session is live on its new owner.
-    pub(crate) fn asked(&mut self, fetch: &Fetch, now: Time) -> u64 {
-        let Some(leaving) = self.leaving.get_mut(&fetch.client_id) else { return 0 };
-        leaving.asked = Some(now);
+    pub(crate) fn record_fetch(&mut self, fetch: &Fetch, now: Time) -> u64 {
+        let Some(leaving) = self.departures.get_mut(&fetch.client_id) else { return 0 };
+        leaving.last_fetch = Some(now);
         // A search is no fetch: this session is no part of the later one. Its messages would arrive a second time.
         if fetch.after == Fetch::NO_MESSAGE {
-            leaving.searcher = leaving.searcher.max(fetch.epoch);
-        } else if !leaving.takers.contains(&fetch.epoch) {
-            leaving.takers.truncate(MAX_TAKERS - 1);
-            leaving.takers.insert(0, fetch.epoch);
+            leaving.search_epoch = leaving.search_epoch.max(fetch.epoch);
+        } else if !leaving.fetchers.contains(&fetch.epoch) {
+            leaving.fetchers.truncate(MAX_FETCHERS - 1);
+            leaving.fetchers.insert(0, fetch.epoch);
         }
-        leaving.is_told |= fetch.is_drained;
+        leaving.is_confirmed |= fetch.is_drained;
         if !fetch.is_head {
             leaving.record = Bytes::new(); // the new owner has the whole record
         }
@@ -189,27 +196,28 @@ impl Takeovers {
     }
 
     /// The highest epoch under which a node has begun to fetch the session. That node may have a later state of it.
-    pub(crate) fn last_taker(&self, client_id: &str) -> Option<Epoch> {
-        self.leaving.get(client_id)?.takers.iter().copied().max()
+    pub(crate) fn last_fetcher(&self, client_id: &str) -> Option<Epoch> {
+        self.departures.get(client_id)?.fetchers.iter().copied().max()
     }
 
     /// Whether a request may begin a transfer. A second fetcher must search first, or the session could fork. A search
     /// waits for the earlier fetchers, and finds their copies.
     pub(crate) fn may_begin(&self, fetch: &Fetch) -> bool {
-        let has_searched = self.leaving.get(&fetch.client_id).is_some_and(|leaving| leaving.searcher == fetch.epoch);
-        self.last_taker(&fetch.client_id).is_none_or(|taker| {
+        let has_searched =
+            self.departures.get(&fetch.client_id).is_some_and(|leaving| leaving.search_epoch == fetch.epoch);
+        self.last_fetcher(&fetch.client_id).is_none_or(|taker| {
             taker == fetch.epoch || taker < fetch.epoch && (has_searched || fetch.after == Fetch::NO_MESSAGE)
         })
     }
 
     /// Whether a node has begun to fetch the session under this epoch.
     pub(crate) fn has_begun(&self, client_id: &str, epoch: Epoch) -> bool {
-        self.leaving.get(client_id).is_some_and(|leaving| leaving.takers.contains(&epoch))
+        self.departures.get(client_id).is_some_and(|leaving| leaving.fetchers.contains(&epoch))
     }
 
     /// Returns the session's record from `offset` on. Offset 0 encodes the record again.
-    pub(crate) fn record(&mut self, client_id: &str, offset: usize, write: impl FnOnce() -> Bytes) -> Bytes {
-        let record = match self.leaving.get_mut(client_id) {
+    pub(crate) fn encoded_record(&mut self, client_id: &str, offset: usize, write: impl FnOnce() -> Bytes) -> Bytes {
+        let record = match self.departures.get_mut(client_id) {
             None => write(),
             Some(leaving) => {
                 if offset == 0 {
@@ -222,42 +230,42 @@ impl Takeovers {
     }
 
     /// The time since the last request, or `None` without any request.
-    pub(crate) fn silence(&self, client_id: &str, now: Time) -> Option<Duration> {
-        self.leaving.get(client_id)?.asked.map(|asked| Duration::from_millis(now.since(asked)))
+    pub(crate) fn idle_time(&self, client_id: &str, now: Time) -> Option<Duration> {
+        self.departures.get(client_id)?.last_fetch.map(|asked| Duration::from_millis(now.since(asked)))
     }
 
-    pub(crate) fn has_leaving(&self) -> bool {
-        !self.leaving.is_empty()
+    pub(crate) fn has_departures(&self) -> bool {
+        !self.departures.is_empty()
     }
 
     pub(crate) fn end_departure(&mut self, client_id: &str) {
-        self.leaving.remove(client_id);
+        self.departures.remove(client_id);
     }
 
     /// Whether the session is live on its new owner.
-    pub(crate) fn is_told(&self, client_id: &str) -> bool {
-        self.leaving.get(client_id).is_some_and(|leaving| leaving.is_told)
+    pub(crate) fn is_confirmed(&self, client_id: &str) -> bool {
+        self.departures.get(client_id).is_some_and(|leaving| leaving.is_confirmed)
     }
 
     /// Returns the number of the claim. A claim for a client is open until [`Self::answer_claim`].
-    pub(crate) fn begin_claim(&mut self, client_id: &Arc<str>, by: By) -> u64 {
-        if by == By::Adoption {
+    pub(crate) fn begin_claim(&mut self, client_id: &Arc<str>, by: ClaimKind) -> u64 {
+        if by == ClaimKind::Adoption {
             return self.adopting.begin(client_id);
         }
         let number = self.pending.begin(client_id);
-        self.claiming.entry(client_id.clone()).or_default().push(number);
+        self.unanswered.entry(client_id.clone()).or_default().push(number);
         number
     }
 
     /// Records the registrar's answer to a client's claim. The caller must register a grant before its next await.
     pub(crate) fn answer_claim(&mut self, client_id: &str, number: u64, granted: Option<Owned>) {
-        if self.claiming.get_mut(client_id).is_some_and(|claims| {
+        if self.unanswered.get_mut(client_id).is_some_and(|claims| {
             claims.retain(|one| *one != number);
             claims.is_empty()
         }) {
-            self.claiming.remove(client_id);
+            self.unanswered.remove(client_id);
         }
-        granted.into_iter().for_each(|owned| self.pending.note_grant(number, owned));
+        granted.into_iter().for_each(|owned| self.pending.record_grant(number, owned));
     }
 
     /// # Errors
@@ -265,11 +273,11 @@ impl Takeovers {
     pub(crate) fn end_claim(
         &mut self,
         client_id: &Arc<str>,
-        by: By,
+        by: ClaimKind,
         number: u64,
         granted: Option<Epoch>,
     ) -> Result<(), Loss> {
-        let claims = if by == By::Client { &mut self.pending } else { &mut self.adopting };
+        let claims = if by == ClaimKind::Client { &mut self.pending } else { &mut self.adopting };
         match claims.end(client_id, number, granted) {
             epoch if granted.is_some_and(|granted| epoch > granted) => Err(Loss { epoch, ..Loss::default() }),
             _ => Ok(()),
@@ -291,19 +299,19 @@ impl Takeovers {
 
     /// Records a later claim of another node, for the clients that are connecting here.
     pub(crate) fn supersede(&mut self, client_id: &str, epoch: Epoch) {
-        self.pending.superseded(client_id, epoch);
+        self.pending.supersede(client_id, epoch);
     }
 
-    pub(crate) fn note_clean_start(&mut self, client_id: &str, epoch: Epoch) {
-        self.pending.note_clean_start(client_id, epoch);
+    pub(crate) fn record_clean_start(&mut self, client_id: &str, epoch: Epoch) {
+        self.pending.record_clean_start(client_id, epoch);
     }
 
     /// Records that another node owns the client id now.
-    pub(crate) fn note_loss(&mut self, client_id: &str, loss: Loss) {
+    pub(crate) fn record_loss(&mut self, client_id: &str, loss: Loss) {
         self.supersede(client_id, loss.epoch);
-        self.adopting.superseded(client_id, loss.epoch);
+        self.adopting.supersede(client_id, loss.epoch);
         if loss.is_clean {
-            self.note_clean_start(client_id, loss.epoch);
+            self.record_clean_start(client_id, loss.epoch);
         }
     }
 }
@@ -311,9 +319,9 @@ impl Takeovers {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum TransferResult {
     /// The session, or a later one, is on this node.
-    Here,
-    Gone,
-    Late,
+    Arrived,
+    NotFound,
+    NoResponse,
     /// The session exists, but its transfer did not end in time.
     Unfinished,
 }
@@ -323,37 +331,38 @@ mod tests {
     use super::*;
 
     #[test]
-    fn second_taker_has_to_search_and_be_later() {
+    fn second_fetcher_needs_search_and_later_epoch() {
         let (mut takeovers, client_id, now) = (Takeovers::new(1), Arc::<str>::from("pump"), Time::default());
         let take = |epoch| {
             let (client_id, epoch) = (client_id.clone(), Epoch(epoch));
             Fetch { client_id, epoch, after: 0, is_head: true, is_drained: false, offset: 0 }
         };
         let search = |epoch| Fetch { after: Fetch::NO_MESSAGE, ..take(epoch) };
-        takeovers.leaves(&client_id, now);
-        takeovers.asked(&search(4), now);
+        takeovers.begin_departure(&client_id, now);
+        takeovers.record_fetch(&search(4), now);
         assert!(takeovers.may_begin(&take(3)) && takeovers.may_begin(&take(5)), "a search takes nothing");
-        takeovers.asked(&take(5), now);
+        takeovers.record_fetch(&take(5), now);
         assert!(takeovers.may_begin(&take(5)), "a record may have several pages");
         assert!(!takeovers.may_begin(&take(4)) && !takeovers.may_begin(&search(4)));
         assert!(!takeovers.may_begin(&take(6)) && takeovers.may_begin(&search(6)));
-        takeovers.asked(&search(6), now);
+        takeovers.record_fetch(&search(6), now);
         assert!(takeovers.may_begin(&take(6)) && !takeovers.may_begin(&take(7)));
     }
 
     #[test]
-    fn claim_is_busy_until_answered_and_fails_after_a_later_owner() {
+    fn claim_fails_after_later_owner() {
         let (mut takeovers, client_id) = (Takeovers::new(1), Arc::<str>::from("pump"));
-        let [client, adoption] = [By::Client, By::Adoption].map(|by| takeovers.begin_claim(&client_id, by));
+        let [client, adoption] =
+            [ClaimKind::Client, ClaimKind::Adoption].map(|by| takeovers.begin_claim(&client_id, by));
         assert!(takeovers.is_busy("pump", Epoch(1)));
         takeovers.answer_claim("pump", client, None);
         assert!(!takeovers.is_busy("pump", Epoch(1)) && takeovers.pending().has("pump"));
-        takeovers.note_loss("pump", Loss { epoch: Epoch(7), is_clean: true, ..Loss::default() });
+        takeovers.record_loss("pump", Loss { epoch: Epoch(7), is_clean: true, ..Loss::default() });
         assert!(takeovers.pending().has_ended("pump", Epoch(6)));
-        assert!(takeovers.end_claim(&client_id, By::Client, client, Some(Epoch(8))).is_ok());
+        assert!(takeovers.end_claim(&client_id, ClaimKind::Client, client, Some(Epoch(8))).is_ok());
         assert!(
             takeovers
-                .end_claim(&client_id, By::Adoption, adoption, Some(Epoch(6)))
+                .end_claim(&client_id, ClaimKind::Adoption, adoption, Some(Epoch(6)))
                 .is_err_and(|loss| loss.epoch == Epoch(7))
         );
     }

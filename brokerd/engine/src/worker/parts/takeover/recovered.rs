@@ -7,8 +7,8 @@ use mqtt::MessageId;
 use platform::hash::HashMap;
 use store::{Delayed, Receipts};
 
-use crate::worker::mailbox::worker_among;
-use crate::worker::parts::takeover::seen::{Noted, Seen};
+use crate::worker::mailbox::worker_for_id;
+use crate::worker::parts::takeover::seen::{DuplicateFilter, InsertResult};
 use crate::worker::sessions::table::SessionHandle;
 
 /// The clients that were connected when their node failed.
@@ -16,32 +16,32 @@ type Connected = Vec<(Arc<str>, Epoch)>;
 
 #[derive(Default)]
 pub(crate) struct Recovered {
-    sessions: HashMap<u32, Session>,
+    sessions: HashMap<u32, RecoveredSession>,
     /// The sessions that have come to this worker since a store went offline. The worker's watermarks do not show which
     /// messages of that store's outbox they have received.
-    newcomers: HashMap<u32, Session>,
+    newcomers: HashMap<u32, RecoveredSession>,
     delayed: Vec<Delayed>,
     connected: Connected,
     /// The sessions of the last view change, while other nodes send the wills of the failed node.
     recent: HashMap<u32, SessionHandle>,
-    changes: u64,
+    view_changes: u64,
 }
 
-struct Session {
+struct RecoveredSession {
     handle: SessionHandle,
     /// The messages that the session had received before the failure.
     receipts: Arc<Receipts>,
     /// The messages that were replayed to it since. A view change may start over.
-    replayed: Option<Box<Seen>>,
+    replayed: Option<Box<DuplicateFilter>>,
 }
 
 impl Recovered {
     pub(crate) fn add_session(&mut self, handle: SessionHandle, receipts: Arc<Receipts>) {
-        self.sessions.insert(handle.slot, Session { handle, receipts, replayed: None });
+        self.sessions.insert(handle.slot, RecoveredSession { handle, receipts, replayed: None });
     }
 
     pub(crate) fn add_newcomer(&mut self, handle: SessionHandle) {
-        self.newcomers.insert(handle.slot, Session { handle, receipts: Arc::default(), replayed: None });
+        self.newcomers.insert(handle.slot, RecoveredSession { handle, receipts: Arc::default(), replayed: None });
     }
 
     pub(crate) fn add_connected(&mut self, client_id: Arc<str>, epoch: Epoch) {
@@ -53,7 +53,7 @@ impl Recovered {
     }
 
     /// Whether a session lacks a replayed message. `None` if the worker's watermarks decide. Call this once for each replay.
-    pub(crate) fn lacks(
+    pub(crate) fn needs_replay(
         &mut self,
         handle: SessionHandle,
         client_id: &str,
@@ -64,8 +64,8 @@ impl Recovered {
         let session =
             self.sessions.get_mut(&handle.slot).into_iter().chain(newcomer).find(|one| one.handle == handle)?;
         let is_stored =
-            is_from_outbox(id) && session.receipts.has(id, |workers| worker_among(client_id, workers.into()));
-        Some(!is_stored && session.replayed.get_or_insert_default().note((id, None)) != Noted::Duplicate)
+            is_from_outbox(id) && session.receipts.has(id, |workers| worker_for_id(client_id, workers.into()));
+        Some(!is_stored && session.replayed.get_or_insert_default().insert((id, None)) != InsertResult::Duplicate)
     }
 
     pub(crate) fn is_recent(&self, handle: SessionHandle) -> bool {
@@ -73,22 +73,22 @@ impl Recovered {
             || self.sessions.get(&handle.slot).is_some_and(|one| one.handle == handle)
     }
 
-    pub(crate) const fn changes(&self) -> u64 {
-        self.changes
+    pub(crate) const fn view_changes(&self) -> u64 {
+        self.view_changes
     }
 
     /// Does nothing if a later change has ended since.
     pub(crate) fn forget_recent(&mut self, changes: u64) {
-        if self.changes == changes {
+        if self.view_changes == changes {
             self.recent = HashMap::default();
         }
     }
 
     /// Ends the view change. Returns the delayed messages and the interrupted clients that waited for its end.
     pub(crate) fn finish(&mut self, has_offline_store: bool) -> (Vec<Delayed>, Connected) {
-        let Self { sessions, newcomers, delayed, connected, mut recent, changes } = std::mem::take(self);
+        let Self { sessions, newcomers, delayed, connected, mut recent, view_changes: changes } = std::mem::take(self);
         recent.extend(sessions.iter().map(|(slot, one)| (*slot, one.handle)));
-        (self.recent, self.changes) = (recent, changes + 1);
+        (self.recent, self.view_changes) = (recent, changes + 1);
         if has_offline_store {
             self.newcomers = newcomers;
             self.newcomers.extend(sessions);

@@ -2,32 +2,32 @@
 
 use brokerd_base::router::{Forward, Matches, PeerSet, Subscriber, Target};
 use brokerd_base::trace;
-use brokerd_base::trace::{About, Fields};
+use brokerd_base::trace::{EventContext, Fields};
 use mqtt::Message;
 use mqtt::message::SharedMessage;
 use mqtt::session::Tally;
 use platform::hash::HashMap;
 
-use crate::worker::parts::tracer::{Position, Tracer, about};
+use crate::worker::parts::tracer::{Position, Tracer, event_context};
 use crate::worker::sessions::table::Sessions;
 
-const NAMED: usize = 10;
+const MAX_NAMES: usize = 10;
 
 /// The state before a delivery, to see its result.
-pub(crate) struct Before {
+pub(crate) struct BeforeDelivery {
     tally: Tally,
     queued: usize,
 }
 
-impl Before {
+impl BeforeDelivery {
     #[cold]
-    pub(crate) fn of(sessions: &Sessions, slot: u32, tally: Tally) -> Self {
+    pub(crate) fn new(sessions: &Sessions, slot: u32, tally: Tally) -> Self {
         Self { tally, queued: sessions.at(slot).map_or(0, |entry| entry.session.depths().2) }
     }
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Delivered {
+enum DeliveryResult {
     Sent,
     Queued,
     /// The reason, named like the metrics of `delivery.dropped`.
@@ -35,7 +35,7 @@ enum Delivered {
 }
 
 #[derive(Default)]
-pub(crate) struct Outcomes {
+pub(crate) struct DeliverySummary {
     /// Whether a trace follows the message itself, and not only some of its receivers.
     is_followed: bool,
     sent: u64,
@@ -45,20 +45,20 @@ pub(crate) struct Outcomes {
     filters: Vec<String>,
 }
 
-impl Outcomes {
-    fn add(&mut self, client_id: &str, outcome: Delivered) {
+impl DeliverySummary {
+    fn add(&mut self, client_id: &str, outcome: DeliveryResult) {
         *match outcome {
-            Delivered::Sent => &mut self.sent,
-            Delivered::Queued => &mut self.queued,
-            Delivered::Dropped(_) => &mut self.dropped,
+            DeliveryResult::Sent => &mut self.sent,
+            DeliveryResult::Queued => &mut self.queued,
+            DeliveryResult::Dropped(_) => &mut self.dropped,
         } += 1;
-        if self.names.len() < NAMED {
+        if self.names.len() < MAX_NAMES {
             self.names.push(client_id.to_owned());
         }
     }
 
-    fn matched(&mut self, filter: &str) {
-        if self.filters.len() < NAMED && !self.filters.iter().any(|known| known == filter) {
+    fn add_filter(&mut self, filter: &str) {
+        if self.filters.len() < MAX_NAMES && !self.filters.iter().any(|known| known == filter) {
             self.filters.push(filter.to_owned());
         }
     }
@@ -86,8 +86,8 @@ impl Tracer {
         matches: &Matches,
         peers: PeerSet,
     ) {
-        let client = from.map_or_else(About::default, |slot| about(sessions, slot));
-        let about = About { topic: Some(message.topic()), ..client };
+        let client = from.map_or_else(EventContext::default, |slot| event_context(sessions, slot));
+        let about = EventContext { topic: Some(message.topic()), ..client };
         if !self.traces.concern(&about) {
             return;
         }
@@ -117,12 +117,14 @@ impl Tracer {
         &self,
         sessions: &Sessions,
         slot: u32,
-        step: (&Before, &Tally),
+        step: (&BeforeDelivery, &Tally),
         message: &SharedMessage,
         group: &str,
     ) {
-        let (outcome, mut outcomes) =
-            (self.outcome(sessions, slot, step, message), Outcomes { is_followed: true, ..Outcomes::default() });
+        let (outcome, mut outcomes) = (
+            self.outcome(sessions, slot, step, message),
+            DeliverySummary { is_followed: true, ..DeliverySummary::default() },
+        );
         if let Some(entry) = sessions.at(slot) {
             outcomes.add(entry.session.client_id(), outcome);
         }
@@ -134,9 +136,9 @@ impl Tracer {
         &self,
         sessions: &Sessions,
         slot: u32,
-        (before, is): (&Before, &Tally),
+        (before, is): (&BeforeDelivery, &Tally),
         message: &SharedMessage,
-    ) -> Delivered {
+    ) -> DeliveryResult {
         let was = &before.tally;
         let queued = sessions.at(slot).map_or(0, |entry| entry.session.depths().2);
         let dropped = [
@@ -148,20 +150,21 @@ impl Tracer {
         ];
         let reason = dropped.iter().find(|(_, is_so)| *is_so).map(|(reason, _)| *reason);
         let outcome = match reason {
-            _ if is.all_published() > was.all_published() => Delivered::Sent,
-            _ if queued > before.queued => Delivered::Queued,
-            Some(reason) => Delivered::Dropped(reason),
-            None => Delivered::Dropped("no_local"), // or a duplicate
+            _ if is.all_published() > was.all_published() => DeliveryResult::Sent,
+            _ if queued > before.queued => DeliveryResult::Queued,
+            Some(reason) => DeliveryResult::Dropped(reason),
+            None => DeliveryResult::Dropped("no_local"), // or a duplicate
         };
         let event = match outcome {
-            Delivered::Sent => return outcome,
-            Delivered::Queued => "queued",
-            Delivered::Dropped(_) => "dropped",
+            DeliveryResult::Sent => return outcome,
+            DeliveryResult::Queued => "queued",
+            DeliveryResult::Dropped(_) => "dropped",
         };
-        self.traces.tell(&about(sessions, slot), event, |fields| {
+        self.traces.tell(&event_context(sessions, slot), event, |fields| {
             fields.text("topic", message.topic());
             fields.number("size", message.payload().len() as u64);
-            fields.text_if("reason", reason.or(if outcome == Delivered::Queued { None } else { Some("no_local") }));
+            fields
+                .text_if("reason", reason.or(if outcome == DeliveryResult::Queued { None } else { Some("no_local") }));
             fields.number("waiting", queued as u64);
         });
         outcome
@@ -171,35 +174,35 @@ impl Tracer {
     #[cold]
     pub(crate) fn refilled_output(&mut self, sessions: &Sessions, slot: u32) {
         self.positions.remove(&slot);
-        self.output(sessions, slot);
+        self.trace_output(sessions, slot);
     }
 
     /// Traces the last output of a connection, and forgets its position for the next one.
     #[cold]
     pub(crate) fn last_output(&mut self, sessions: &Sessions, slot: u32) {
-        self.output(sessions, slot);
+        self.trace_output(sessions, slot);
         self.positions.remove(&slot);
     }
 
     /// Traces the part of a connection's write buffer that was not traced yet. Returns whether the connection is
     /// traced.
     #[cold]
-    pub(crate) fn output(&mut self, sessions: &Sessions, slot: u32) -> bool {
+    pub(crate) fn trace_output(&mut self, sessions: &Sessions, slot: u32) -> bool {
         let round = self.traces.round();
-        if self.round != round {
-            (self.round, self.positions) = (round, HashMap::default());
+        if self.generation != round {
+            (self.generation, self.positions) = (round, HashMap::default());
         }
-        let about = about(sessions, slot);
+        let about = event_context(sessions, slot);
         let Some(entry) = sessions.at(slot).filter(|_| self.traces.concern(&about)) else {
             return false;
         };
         let Some(conn) = &entry.conn else { return false };
         let known = self.positions.get(&slot).filter(|place| place.session == entry.handle(slot));
-        let (length, free) = (conn.wire.len(), conn.free());
+        let (length, free) = (conn.wire.len(), conn.sendable());
         // Skip the rest of a packet that was partly sent before the trace began.
         let from = known.map_or(if conn.is_blocked { free } else { 0 }, |place| place.traced).min(free);
         let apart = conn.large.as_ref().and_then(|large| Some((large.at.checked_sub(from)?, large.message.payload())));
-        trace::sent(entry.session.version(), &conn.wire[from..free], apart, |packet| {
+        trace::for_each_sent(entry.session.version(), &conn.wire[from..free], apart, |packet| {
             let named = |alias| entry.session.connection()?.topic_behind(alias);
             self.traces.tell(&about, "sent", |fields| packet.describe(fields, named));
         });
@@ -210,7 +213,7 @@ impl Tracer {
 
     /// Adjusts the traced position after a write.
     #[cold]
-    pub(crate) fn written(&mut self, sessions: &Sessions, slot: u32) {
+    pub(crate) fn after_write(&mut self, sessions: &Sessions, slot: u32) {
         let conn = sessions.at(slot).and_then(|entry| entry.conn.as_ref());
         let left = conn.map_or((0, false), |conn| (conn.wire.len(), conn.is_blocked));
         if let Some(place) = self.positions.get_mut(&slot) {
@@ -229,10 +232,10 @@ impl Tracer {
         sessions: &Sessions,
         message: &Message,
         subscribers: &[Subscriber],
-    ) -> Option<Outcomes> {
+    ) -> Option<DeliverySummary> {
         let is_followed = self.traces.concern(&about_message(message));
         let is_traced = is_followed || self.concerns_any(sessions, subscribers.iter().map(|one| one.session));
-        is_traced.then(|| Outcomes { is_followed, ..Outcomes::default() })
+        is_traced.then(|| DeliverySummary { is_followed, ..DeliverySummary::default() })
     }
 
     /// Records the step that has delivered a message through these subscriptions of one session.
@@ -240,19 +243,19 @@ impl Tracer {
         &self,
         sessions: &Sessions,
         of_session: &[Subscriber],
-        step: (&Before, &Tally),
+        step: (&BeforeDelivery, &Tally),
         message: &SharedMessage,
-        outcomes: &mut Outcomes,
+        outcomes: &mut DeliverySummary,
     ) {
         let outcome = self.outcome(sessions, of_session[0].session, step, message);
         if let Some(entry) = sessions.at(of_session[0].session).filter(|_| outcomes.is_followed) {
             outcomes.add(entry.session.client_id(), outcome);
             let matched = of_session.iter().filter_map(|one| entry.session.subscription(one.serial));
-            matched.for_each(|granted| outcomes.matched(&granted.filter));
+            matched.for_each(|granted| outcomes.add_filter(&granted.filter));
         }
     }
 
-    pub(crate) fn end_delivery(&self, message: &Message, outcomes: &Outcomes, group: Option<&str>) {
+    pub(crate) fn end_delivery(&self, message: &Message, outcomes: &DeliverySummary, group: Option<&str>) {
         if outcomes.is_followed {
             self.traces.tell(&about_message(message), "delivered", |fields| {
                 fields.text("topic", message.topic());
@@ -263,10 +266,10 @@ impl Tracer {
     }
 
     pub(crate) fn concerns_any(&self, sessions: &Sessions, slots: impl Iterator<Item = u32>) -> bool {
-        self.traces.concern_any(slots.map(|slot| about(sessions, slot)))
+        self.traces.concern_any(slots.map(|slot| event_context(sessions, slot)))
     }
 }
 
-fn about_message(message: &Message) -> About<'_> {
-    About { topic: Some(message.topic()), message: message.id, ..About::default() }
+fn about_message(message: &Message) -> EventContext<'_> {
+    EventContext { topic: Some(message.topic()), message: message.id, ..EventContext::default() }
 }

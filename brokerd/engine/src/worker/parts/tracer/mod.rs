@@ -9,12 +9,12 @@ use std::sync::Arc;
 
 use brokerd_base::trace;
 use brokerd_base::trace::sampler::Sampler;
-use brokerd_base::trace::{About, Fields, Traces, Ways};
+use brokerd_base::trace::{EventContext, Fields, MessageTraces, Traces};
 use mqtt::packet::{Connect, Packet};
 use platform::hash::HashMap;
 
 use crate::listener::Connected;
-use crate::worker::parts::client_log::Caller;
+use crate::worker::parts::client_log::ClientInfo;
 use crate::worker::sessions::table::{SessionHandle, Sessions};
 
 pub(crate) struct Tracer {
@@ -23,8 +23,8 @@ pub(crate) struct Tracer {
     /// How far the write buffers were traced, by slot.
     positions: HashMap<u32, Position>,
     /// Changes when traces start again after a pause, which invalidates the positions.
-    round: u64,
-    spans: Option<Arc<Ways>>,
+    generation: u64,
+    spans: Option<Arc<MessageTraces>>,
     topics: Sampler,
 }
 
@@ -36,19 +36,19 @@ pub(crate) struct Position {
     length: usize,
 }
 
-pub(crate) fn about(sessions: &Sessions, slot: u32) -> About<'_> {
-    sessions.at(slot).map_or_else(About::default, |entry| About {
+pub(crate) fn event_context(sessions: &Sessions, slot: u32) -> EventContext<'_> {
+    sessions.at(slot).map_or_else(EventContext::default, |entry| EventContext {
         client: Some(entry.session.client_id()),
         user: entry.username(),
         ip: Some(entry.identity.ip()),
-        ..About::default()
+        ..EventContext::default()
     })
 }
 
 impl Tracer {
     pub(crate) fn new(traces: &Arc<Traces>) -> Self {
         let (spans, topics) = (traces.ways().cloned(), Sampler::default());
-        Self { traces: traces.clone(), positions: HashMap::default(), round: 0, spans, topics }
+        Self { traces: traces.clone(), positions: HashMap::default(), generation: 0, spans, topics }
     }
 
     /// Whether a trace is active. Check this before calling a `#[cold]` method.
@@ -71,7 +71,7 @@ impl Tracer {
         topic: Option<&str>,
         fill: impl Fn(&mut Fields),
     ) {
-        self.traces.tell(&About { topic, ..about(sessions, slot) }, event, |fields| {
+        self.traces.tell(&EventContext { topic, ..event_context(sessions, slot) }, event, |fields| {
             fields.text_if("topic", topic);
             fill(fields);
         });
@@ -83,25 +83,26 @@ impl Tracer {
             Packet::Publish(publish) => Some(publish.topic).filter(|topic| !topic.is_empty()),
             _ => None,
         };
-        let about = About { topic, ..about(sessions, slot) };
-        self.traces.tell(&about, "received", |fields| trace::received(packet, fields));
+        let about = EventContext { topic, ..event_context(sessions, slot) };
+        self.traces.tell(&about, "received", |fields| trace::describe_packet(packet, fields));
     }
 
     #[cold]
     pub(crate) fn connect_received(&self, connected: &Connected, connect: &Connect<'_>) {
         let client = Some(connect.client_id).filter(|id| !id.is_empty());
-        let about = About { client, user: connect.username, ip: Some(connected.peer().ip()), ..About::default() };
+        let about =
+            EventContext { client, user: connect.username, ip: Some(connected.peer().ip()), ..EventContext::default() };
         self.traces.tell(&about, "received", |fields| {
-            trace::connect(connect, fields);
+            trace::describe_connect(connect, fields);
             fields.text("peer", connected.peername());
             fields.text("listener", connected.listener());
         });
     }
 
     #[cold]
-    pub(crate) fn refused(&self, caller: Caller<'_>, reason: &dyn Display) {
-        let Caller { listener, peer, client, user, cause } = caller;
-        let about = About { client, user, ip: Some(peer.ip()), ..About::default() };
+    pub(crate) fn refused(&self, caller: ClientInfo<'_>, reason: &dyn Display) {
+        let ClientInfo { listener, peer, client, user, cause } = caller;
+        let about = EventContext { client, user, ip: Some(peer.ip()), ..EventContext::default() };
         self.traces.tell(&about, "refused", |fields| {
             fields.text("reason", reason.to_string());
             fields.text_if("cause", cause);
@@ -116,7 +117,7 @@ impl Tracer {
 mod tests {
     #![allow(clippy::unwrap_used)]
 
-    use brokerd_base::trace::Wanted;
+    use brokerd_base::trace::TraceOptions;
     use mqtt::Message;
     use mqtt::session::Tally;
 
@@ -124,20 +125,20 @@ mod tests {
     use crate::worker::parts::testing;
 
     #[test]
-    fn only_traced_clients_and_their_deliveries_are_recorded() {
+    fn only_traced_clients_are_recorded() {
         let (traces, sessions) = (Arc::<Traces>::default(), testing::sessions(&["pump", "valve"]));
         let (tracer, message) = (Tracer::new(&traces), Arc::new(Message::new("t", &[], b"x")));
         assert!(!tracer.is_on());
         let (subject, lasts) = (trace::Subject::parse("client", "pump").unwrap(), std::time::Duration::from_secs(600));
         let wanted =
-            Wanted { name: "t".into(), subject, has_payload: false, lasts, lines: 10, unread: None, log: None };
+            TraceOptions { name: "t".into(), subject, has_payload: false, lasts, lines: 10, unread: None, log: None };
         let trace = traces.start(wanted).unwrap();
         assert!(tracer.is_on());
         assert!(tracer.begin_delivery(&sessions, &message, &[testing::subscriber(1)]).is_none());
         for slot in [0, 1] {
             let mut outcomes = tracer.begin_delivery(&sessions, &message, &[testing::subscriber(0)]).unwrap();
             let (before, full) = (
-                deliveries::Before::of(&sessions, slot, Tally::default()),
+                deliveries::BeforeDelivery::new(&sessions, slot, Tally::default()),
                 Tally { queue_full: 1, ..Tally::default() },
             );
             tracer.delivered(&sessions, &[testing::subscriber(slot)], (&before, &full), &message, &mut outcomes);

@@ -3,18 +3,18 @@
 
 use brokerd_base::router::Matches;
 use brokerd_base::time::wall_nanos;
-use brokerd_base::trace::{Value, Way};
+use brokerd_base::trace::{MessageTrace, Value};
 use mqtt::Message;
 use mqtt::session::Tally;
 
-use crate::worker::parts::tracer::{Tracer, about};
+use crate::worker::parts::tracer::{Tracer, event_context};
 use crate::worker::sessions::table::Sessions;
 
 type Field = (&'static str, Value);
 
 impl Tracer {
     #[inline]
-    pub(crate) fn span_of(&self, message: &Message) -> Option<Way> {
+    pub(crate) fn span_of(&self, message: &Message) -> Option<MessageTrace> {
         self.spans.as_ref()?.of(message)
     }
 
@@ -23,7 +23,7 @@ impl Tracer {
     pub(crate) fn record_receipt(
         &self,
         sessions: &Sessions,
-        (span, begun): (Way, u64),
+        (span, begun): (MessageTrace, u64),
         message: &Message,
         from: Option<u32>,
         matches: &Matches,
@@ -31,7 +31,7 @@ impl Tracer {
     ) {
         let Some(spans) = &self.spans else { return };
         let found = matches.local.len() + matches.shared.len();
-        let client = from.and_then(|slot| about(sessions, slot).client);
+        let client = from.and_then(|slot| event_context(sessions, slot).client);
         let more = [
             client.map(|client| ("messaging.client.id", Value::Text(client.to_owned()))),
             Some(("mqtt.subscriptions", Value::Number(found as u64))),
@@ -48,7 +48,7 @@ impl Tracer {
     #[cold]
     pub(crate) fn record_delivery(
         &self,
-        (span, begun): (Way, u64),
+        (span, begun): (MessageTrace, u64),
         message: &Message,
         sessions: usize,
         (before, after): (&Tally, &Tally),

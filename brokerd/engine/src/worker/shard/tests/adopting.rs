@@ -1,34 +1,34 @@
 //! Sessions of a failed node in a shared store: which ones this node adopts.
 
 use brokerd_base::metrics::Metric;
-use brokerd_base::registry::{Boxed, Claim as Asked, Elsewhere, Epoch, Grant, Loss, Owners, Refusal};
+use brokerd_base::registry::{Boxed, Claim as Asked, ClusterRegistry, Epoch, Grant, LocalSessions, Loss, Refusal};
 use store::{Batch, Claim, Op, SessionHead, Settings, Store};
 
 use super::moving::session;
 use super::*;
 
-async fn head(store: &Store) -> SessionHead {
+async fn first_session(store: &Store) -> SessionHead {
     store.scan_sessions(None, 1, false).await.unwrap().items.remove(0)
 }
 
 /// A session of another node, before and after that node has raised its epoch by restarting.
-async fn of_a_node_that_comes_back(store: &Store) -> (SessionHead, SessionHead) {
+async fn restarted_node_session(store: &Store) -> (SessionHead, SessionHead) {
     let claim = |epoch| Claim { client_id: "panel".into(), epoch, node: "gone".into(), is_clean: false, held: None };
     let sid = store.claim(claim(5)).await.unwrap().sid;
     let record = Box::new(session("panel"));
     let ops = vec![Op::SaveSession { sid, epoch: 5, record }];
     assert!(store.submit(Batch { ops, done: Box::new(|_| ()) }).is_ok());
     store.flush().await.unwrap();
-    let before = head(store).await;
+    let before = first_session(store).await;
     store.claim(claim(6)).await.unwrap();
-    (before, head(store).await)
+    (before, first_session(store).await)
 }
 
 #[test]
-fn session_of_returning_node_is_not_settled_early() {
+fn returning_node_keeps_its_session() {
     let store = Arc::new(Store::embedded(store::memory(), Settings::default()).unwrap());
-    let node = Node::keeping(store.clone());
-    let (before, after) = node.runtime.block_on(of_a_node_that_comes_back(&store));
+    let node = Node::with_store(store.clone());
+    let (before, after) = node.runtime.block_on(restarted_node_session(&store));
     assert!(!node.runtime.block_on(node.workers.adopt(before)), "what is held for it must wait: its node has it");
     assert_eq!(node.metric(Metric::SessionAdopted), 0);
     assert!(node.runtime.block_on(node.workers.adopt(after.clone())), "its node has gone again");
@@ -39,9 +39,9 @@ fn session_of_returning_node_is_not_settled_early() {
 
 /// Grants each claim, but gives the id to another node at once.
 #[derive(Default)]
-struct Chased(std::sync::OnceLock<Workers>);
+struct SupersedingRegistry(std::sync::OnceLock<Workers>);
 
-impl Elsewhere for Chased {
+impl ClusterRegistry for SupersedingRegistry {
     fn claim(&self, claim: Asked) -> Boxed<'_, Result<Grant, Refusal>> {
         Box::pin(async move {
             let workers = self.0.get().expect("the workers");
@@ -53,22 +53,22 @@ impl Elsewhere for Chased {
 }
 
 #[test]
-fn session_that_moved_during_adoption_stays_there() {
+fn session_moved_during_adoption_departs() {
     let store = Arc::new(Store::embedded(store::shared_memory(), Settings::default()).unwrap());
-    let chased = Arc::new(Chased::default());
-    let node = Node::with(&[], |_| Arc::new(Alone), chased.clone(), Some(store.clone()));
+    let chased = Arc::new(SupersedingRegistry::default());
+    let node = Node::with(&[], |_| Arc::new(StandaloneForward), chased.clone(), Some(store.clone()));
     assert!(chased.0.set(node.workers.clone()).is_ok());
-    let (_, head) = node.runtime.block_on(of_a_node_that_comes_back(&store));
+    let (_, head) = node.runtime.block_on(restarted_node_session(&store));
     assert!(node.runtime.block_on(node.workers.adopt(head)), "it is not its old node's");
-    let state = node.look("panel", |entry| (entry.is_departing, entry.epoch));
+    let state = node.with_entry("panel", |entry| (entry.is_departing, entry.epoch));
     assert_eq!(state, Some((true, Epoch(7))), "it leaves, before a message for it is refused");
 }
 
 /// Names a node whose CONNECT has lost as the previous owner. Records which nodes are asked for their messages.
 #[derive(Default)]
-struct Overlapped(parking_lot::Mutex<std::collections::BTreeSet<String>>);
+struct LoserRegistry(parking_lot::Mutex<std::collections::BTreeSet<String>>);
 
-impl Elsewhere for Overlapped {
+impl ClusterRegistry for LoserRegistry {
     fn claim(&self, _: Asked) -> Boxed<'_, Result<Grant, Refusal>> {
         Box::pin(async { Ok(Grant { epoch: Epoch(9), previous: Some("loser".into()) }) })
     }
@@ -82,11 +82,11 @@ impl Elsewhere for Overlapped {
 }
 
 #[test]
-fn connack_waits_for_the_owner_before_the_last_claimant() {
+fn connack_waits_for_all_former_owners() {
     let store = Arc::new(Store::embedded(store::shared_memory(), Settings::default()).unwrap());
-    let cluster = Arc::new(Overlapped::default());
-    let node = Node::with(&[], |_| Arc::new(Alone), cluster.clone(), Some(store.clone()));
-    node.runtime.block_on(of_a_node_that_comes_back(&store));
+    let cluster = Arc::new(LoserRegistry::default());
+    let node = Node::with(&[], |_| Arc::new(StandaloneForward), cluster.clone(), Some(store.clone()));
+    node.runtime.block_on(restarted_node_session(&store));
     node.client(Connect { client_id: "panel", ..Connect::kept(V5) });
     assert!(cluster.0.lock().iter().eq(["gone", "loser"]));
 }

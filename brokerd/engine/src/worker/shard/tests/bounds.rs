@@ -7,23 +7,23 @@ use super::*;
 
 const WRITE_BUFFER: usize = 64 << 10;
 
-fn wire_of(node: &Node, id: &str) -> usize {
-    node.look(id, |entry| entry.conn.as_ref().map_or(0, |conn| conn.wire.len())).unwrap_or(0)
+fn buffered_bytes(node: &Node, id: &str) -> usize {
+    node.with_entry(id, |entry| entry.conn.as_ref().map_or(0, |conn| conn.wire.len())).unwrap_or(0)
 }
 
 #[test]
 fn stuck_subscriber_keeps_newest_messages() {
     let node = Node::new(&["persistence.queue_bytes=256KiB"]);
-    let (mut publisher, mut slow) = (node.id("publisher"), node.id("slow"));
+    let (mut publisher, mut slow) = (node.connect_as("publisher"), node.connect_as("slow"));
     slow.subscribe("t", 0);
     let payload = "x".repeat(9000);
     for number in 0..2000 {
         publisher.send(publish(V5, Q0, 0, &format!("{number}-{payload}")));
     }
     publisher.until_pong();
-    node.until("dropped", || node.metric(Metric::DeliveryDroppedQueueFull) > 0);
-    assert!(wire_of(&node, "slow") <= WRITE_BUFFER + 10_000, "{}", wire_of(&node, "slow"));
-    let (_, _, _, queued) = node.look("slow", |entry| entry.session.depths()).unwrap();
+    node.wait_until("dropped", || node.metric(Metric::DeliveryDroppedQueueFull) > 0);
+    assert!(buffered_bytes(&node, "slow") <= WRITE_BUFFER + 10_000, "{}", buffered_bytes(&node, "slow"));
+    let (_, _, _, queued) = node.with_entry("slow", |entry| entry.session.depths()).unwrap();
     assert!(queued <= 256 << 10, "{queued}");
     let mut last = String::new();
     while !last.starts_with("PUBLISH t=1999-") {
@@ -34,14 +34,14 @@ fn stuck_subscriber_keeps_newest_messages() {
 }
 
 #[test]
-fn a_client_that_does_not_read_is_kicked_at_once() {
+fn stuck_client_is_kicked_at_once() {
     let node = Node::new(&[]);
-    let (mut publisher, mut slow) = (node.id("publisher"), node.id("slow"));
+    let (mut publisher, mut slow) = (node.connect_as("publisher"), node.connect_as("slow"));
     slow.subscribe("t", 0);
     let payload = "x".repeat(9000);
-    node.until("blocked", || {
+    node.wait_until("blocked", || {
         publisher.send(publish(V5, Q0, 0, &payload)).until_pong();
-        node.look("slow", |entry| entry.conn.as_ref().is_some_and(|conn| conn.is_blocked)) == Some(true)
+        node.with_entry("slow", |entry| entry.conn.as_ref().is_some_and(|conn| conn.is_blocked)) == Some(true)
     });
     assert!(node.runtime.block_on(node.workers.kick("slow")));
     assert_eq!(node.count(), (1, 1));
@@ -50,7 +50,7 @@ fn a_client_that_does_not_read_is_kicked_at_once() {
 #[test]
 fn client_that_never_reads_is_paused() {
     let node = Node::new(&[]);
-    let mut client = node.id("asks");
+    let mut client = node.connect_as("asks");
     let pings = pingreq().repeat(32 << 10);
     client.socket.set_nonblocking(true).unwrap();
     let mut sent = 0;
@@ -61,7 +61,7 @@ fn client_that_never_reads_is_paused() {
             Ok(written) => sent += written,
             Err(error) => assert_eq!(error.kind(), std::io::ErrorKind::WouldBlock),
         }
-        let held = wire_of(&node, "asks");
+        let held = buffered_bytes(&node, "asks");
         turns += usize::from(held > bound);
         assert!(held <= bound + (64 << 10), "the node reads on: it holds {held} bytes of answers");
     }
@@ -75,13 +75,13 @@ fn client_that_never_reads_is_paused() {
 }
 
 #[test]
-fn half_packets_use_only_received_bytes() {
+fn partial_packets_use_only_received_bytes() {
     let node = Node::new(&[]);
     let payload = "x".repeat(60_000);
     let packet = publish(V5, Q1, 1, &payload);
     let mut clients: Vec<Client> = (0..100)
         .map(|number| {
-            let mut client = node.id(Box::leak(format!("half-{number}").into_boxed_str()));
+            let mut client = node.connect_as(Box::leak(format!("half-{number}").into_boxed_str()));
             client.send(&packet[..50_000]);
             client
         })
@@ -95,10 +95,10 @@ fn half_packets_use_only_received_bytes() {
                 (length + of.0, capacity + of.1)
             })
         };
-        let (one, other) = (node.ask(0, of), node.ask(1, of));
+        let (one, other) = (node.call(0, of), node.call(1, of));
         (one.0 + other.0, one.1 + other.1)
     };
-    node.until("all there", || held().0 == 5_000_000);
+    node.wait_until("all there", || held().0 == 5_000_000);
     assert!(held().1 <= 10_100_000, "{} bytes for 5,000,000", held().1);
     for client in &mut clients {
         client.send(&packet[50_000..]);
@@ -108,21 +108,21 @@ fn half_packets_use_only_received_bytes() {
 }
 
 #[test]
-fn an_idle_connection_holds_no_write_buffer() {
+fn idle_connection_holds_no_write_buffer() {
     let node = Node::new(&[]);
-    let mut client = node.id("idle");
+    let mut client = node.connect_as("idle");
     client.subscribe("t", 1).send(publish(V5, Q1, 1, "x"));
     assert_eq!((client.line(), client.line()).0.len(), 17);
     client.send(puback(1)); // causes a step without an answer
-    node.until("done with", || node.look("idle", |entry| entry.session.depths().0) == Some(0));
-    let capacity = node.look("idle", |entry| entry.conn.as_ref().map(|conn| conn.wire.capacity()));
+    node.wait_until("done with", || node.with_entry("idle", |entry| entry.session.depths().0) == Some(0));
+    let capacity = node.with_entry("idle", |entry| entry.conn.as_ref().map(|conn| conn.wire.capacity()));
     assert_eq!(capacity, Some(Some(0)));
 }
 
 #[test]
-fn replay_follows_the_clients_pace() {
+fn retained_replay_follows_client_window() {
     let node = Node::new(&["persistence.queue_depth=1"]);
-    let mut publisher = node.id("publisher");
+    let mut publisher = node.connect_as("publisher");
     for number in 0..200 {
         let mut retained = publish_with(V5, Q1, 1, false, &format!("r/{number:03}"), &[], "x");
         retained[0] |= 1;
@@ -145,7 +145,7 @@ fn replay_follows_the_clients_pace() {
 #[test]
 fn resubscribing_keeps_one_replay() {
     let node = Node::new(&["mqtt.write_buffer=1KiB"]);
-    let mut publisher = node.id("publisher");
+    let mut publisher = node.connect_as("publisher");
     for number in 0..20 {
         let mut retained = publish_with(V5, Q1, 1, false, &format!("r/{number}"), &[], &"x".repeat(900));
         retained[0] |= 1;
@@ -159,5 +159,5 @@ fn resubscribing_keeps_one_replay() {
     while subacks < 500 {
         subacks += usize::from(client.line().starts_with("SUBACK"));
     }
-    assert_eq!(node.look("again", |entry| entry.replays.len()), Some(1));
+    assert_eq!(node.with_entry("again", |entry| entry.replays.len()), Some(1));
 }

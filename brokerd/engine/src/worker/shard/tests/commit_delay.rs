@@ -6,7 +6,7 @@ use store::{Settings, Store};
 use super::packets::*;
 use super::*;
 
-struct Scene {
+struct Fixture {
     node: Node,
     store: Arc<Store>,
     publisher: Client,
@@ -14,25 +14,25 @@ struct Scene {
     before: (u64, u64),
 }
 
-impl Scene {
+impl Fixture {
     /// An offline subscriber of `t` on this worker, a publisher on worker 0, and a delay longer than any test.
     fn new(worker: u16) -> Self {
         let store = Arc::new(Store::embedded(store::memory(), Settings::default()).unwrap());
-        let node = Node::keeping(store.clone());
+        let node = Node::with_store(store.clone());
         for worker in 0..2 {
-            node.ask(worker, |shard| Arc::make_mut(&mut shard.shared).settings.commit_delay = Duration::MAX);
+            node.call(worker, |shard| Arc::make_mut(&mut shard.shared).settings.commit_delay = Duration::MAX);
         }
         let id = node.id_on(worker, "offline");
         node.client(Connect { client_id: id, ..Connect::kept(V5) }).subscribe("t", 2);
-        let publisher = node.id(node.id_on(0, "p"));
-        node.until("it is offline", || node.look(id, |entry| entry.conn.is_none()) == Some(true));
+        let publisher = node.connect_as(node.id_on(0, "p"));
+        node.wait_until("it is offline", || node.with_entry(id, |entry| entry.conn.is_none()) == Some(true));
         Self { node, store, publisher, before: (0, 0) }
     }
 
     /// Publishes within one turn, so that the time since the publisher's last PUBACK is exact.
     fn publish(&self, millis_after_puback: u8) {
         let id = self.node.id_on(0, "p");
-        self.node.ask(0, move |shard| {
+        self.node.call(0, move |shard| {
             shard.begin_turn();
             let slot = shard.sessions.find(id).unwrap();
             let at = (shard.turn.now.0 as u8).wrapping_sub(millis_after_puback);
@@ -45,56 +45,56 @@ impl Scene {
     }
 
     /// Queues three messages, each in a batch of its own.
-    fn fill(&mut self) {
-        self.before = self.when_committed();
+    fn queue_three(&mut self) {
+        self.before = self.await_commits();
         for count in 1..=3 {
             self.publish(100);
-            self.node.until("the batch waits", || self.store.stats().queued_ops == count);
+            self.node.wait_until("the batch waits", || self.store.stats().queued_ops == count);
         }
     }
 
     /// The numbers of commits and batches, once nothing waits.
-    fn when_committed(&self) -> (u64, u64) {
-        let is_done = |shard: &mut Shard| shard.turn.steps == 0 && shard.journal.pending().is_none();
-        self.node.until("all is committed", || (0..2).all(|worker| self.node.ask(worker, is_done)));
+    fn await_commits(&self) -> (u64, u64) {
+        let is_done = |shard: &mut Shard| shard.turn.flush_requests == 0 && shard.journal.pending().is_none();
+        self.node.wait_until("all is committed", || (0..2).all(|worker| self.node.call(worker, is_done)));
         let stats = self.store.stats();
         (stats.commits - self.before.0, stats.batches - self.before.1)
     }
 }
 
 #[test]
-fn publisher_that_waits_for_each_puback_ends_the_delay() {
+fn synchronous_publisher_ends_the_delay() {
     for worker in 0..2 {
-        let mut scene = Scene::new(worker);
-        scene.fill();
+        let mut scene = Fixture::new(worker);
+        scene.queue_three();
         scene.publish(0);
-        assert_eq!(scene.when_committed(), (1, 4));
+        assert_eq!(scene.await_commits(), (1, 4));
     }
 }
 
 #[test]
 fn qos_2_ends_the_delay() {
     for worker in 0..2 {
-        let mut scene = Scene::new(worker);
-        scene.fill();
+        let mut scene = Fixture::new(worker);
+        scene.queue_three();
         assert_eq!(scene.publisher.send(publish(V5, Qos::ExactlyOnce, 7, "x")).line(), "PUBREC #7");
     }
 }
 
 #[test]
-fn change_of_a_session_ends_the_delay() {
-    let mut scene = Scene::new(0);
+fn session_change_ends_the_delay() {
+    let mut scene = Fixture::new(0);
     let mut client = scene.node.client(Connect { client_id: "other", ..Connect::kept(V5) });
-    scene.fill();
+    scene.queue_three();
     client.subscribe("u", 1);
-    assert_eq!(scene.when_committed(), (1, 4));
+    assert_eq!(scene.await_commits(), (1, 4));
 }
 
 #[test]
-fn stopping_node_commits_what_waits() {
-    let mut scene = Scene::new(0);
-    scene.fill();
-    let Scene { node, store, .. } = scene;
+fn stopping_node_commits_delayed_batches() {
+    let mut scene = Fixture::new(0);
+    scene.queue_three();
+    let Fixture { node, store, .. } = scene;
     drop(node);
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
     runtime.block_on(store.flush()).unwrap();

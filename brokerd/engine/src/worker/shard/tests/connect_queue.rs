@@ -10,9 +10,9 @@ use crate::worker::parts::takeover::connect_queue::Attempt;
 
 pub(super) const REPLICAS: [&str; 2] = ["persistence.replicas=1", "cluster.secret=a secret for a test"];
 
-pub(super) struct View(pub(super) Mutex<Service>);
+pub(super) struct MockService(pub(super) Mutex<Service>);
 
-impl Forward for View {
+impl Forward for MockService {
     fn service(&self) -> Service {
         *self.0.lock()
     }
@@ -35,13 +35,13 @@ impl Forward for View {
 }
 
 #[test]
-fn connect_waits_for_earlier_ones_until_its_timeout() {
-    let view = Arc::new(View(Mutex::new(Service::Serving)));
+fn connect_waits_in_queue_until_timeout() {
+    let view = Arc::new(MockService(Mutex::new(Service::Serving)));
     let set = ["node.workers=1", "mqtt.connect_timeout=1s", REPLICAS[0], REPLICAS[1]];
-    let node = Node::beside(&set, |_| view.clone());
-    let head = node.ask(0, |shard| shard.takeovers.connect_queue().signals().0);
+    let node = Node::with_forward(&set, |_| view.clone());
+    let head = node.call(0, |shard| shard.takeovers.connect_queue().signals().0);
     let refused =
-        || node.ask(0, |shard| [Metric::BusyRefused, Metric::NoQuorumRefused].map(|it| shard.counters.get(it)));
+        || node.call(0, |shard| [Metric::BusyRefused, Metric::NoQuorumRefused].map(|it| shard.counters.get(it)));
     let connect = || {
         let mut socket = TcpStream::connect(node.address).unwrap();
         socket.set_read_timeout(Some(Duration::from_secs(10))).unwrap();
@@ -53,18 +53,18 @@ fn connect_waits_for_earlier_ones_until_its_timeout() {
         socket.read_exact(&mut connack).unwrap();
         connack[3]
     };
-    let earlier = node.ask(0, |shard| (0..).take_while(|_| shard.takeovers.connect_queue().try_begin()).count());
+    let earlier = node.call(0, |shard| (0..).take_while(|_| shard.takeovers.connect_queue().try_begin()).count());
     node.client(Connect { client_id: "clean", clean: true, ..Connect::new(V5) }).until_pong();
     assert_eq!((return_code(connect()), refused()), (3, [1, 0]));
 
     let waiting = connect();
-    node.until("it is the first in the queue", || head.try_lock().is_err());
-    node.ask(0, move |shard| (0..earlier).for_each(|_| shard.takeovers.connect_queue().end(Attempt::Failed)));
+    node.wait_until("it is the first in the queue", || head.try_lock().is_err());
+    node.call(0, move |shard| (0..earlier).for_each(|_| shard.takeovers.connect_queue().end(Attempt::Failed)));
     assert_eq!(return_code(waiting), 0);
 
     *view.0.lock() = Service::Paused;
     let waiting = connect();
-    node.until("it waits for the failover", || head.try_lock().is_err());
-    assert!(!node.ask(0, |shard| shard.takeovers.connect_queue().has_in_progress()), "the failover would wait for it");
+    node.wait_until("it waits for the failover", || head.try_lock().is_err());
+    assert!(!node.call(0, |shard| shard.takeovers.connect_queue().has_in_progress()), "the failover would wait for it");
     assert_eq!((return_code(waiting), refused()), (3, [1, 1]));
 }

@@ -8,19 +8,19 @@ use crate::worker::mailbox::Mail;
 /// Keeps mail in the worker's mailbox for as long as `flood` exists.
 fn repost(shard: &Shard, flood: Weak<()>) {
     if flood.strong_count() > 0 {
-        shard.shared.boxes.of(shard.worker).post(Mail::Call(Box::new(|shard| repost(shard, flood))));
+        shard.shared.mailboxes.get(shard.worker).post(Mail::Call(Box::new(|shard| repost(shard, flood))));
     }
 }
 
 #[test]
 fn endless_mail_does_not_starve_clients() {
     let node = Node::new(&[]);
-    let mut client = node.id("device");
+    let mut client = node.connect_as("device");
     let flood = Arc::new(());
     let weak = Arc::downgrade(&flood);
-    node.ask(node.worker_of("device"), |shard| repost(shard, weak));
+    node.call(node.worker_of("device"), |shard| repost(shard, weak));
     client.send(packets::pingreq());
     assert_eq!(client.line(), "PINGRESP");
     // A CONNECT also needs a task of the worker.
-    node.id("device").until_pong();
+    node.connect_as("device").until_pong();
 }

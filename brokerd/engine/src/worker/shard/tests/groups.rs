@@ -9,7 +9,7 @@ use super::*;
 
 const Q2: Qos = Qos::ExactlyOnce;
 
-fn kept(node: &Node, id: &'static str) -> Client {
+fn persistent_client(node: &Node, id: &'static str) -> Client {
     node.client(Connect { client_id: id, ..Connect::kept(V5) })
 }
 
@@ -35,11 +35,11 @@ fn numbers(to: u32) -> Vec<String> {
 fn group_members_share_evenly() {
     let node = Node::new(&["persistence.queue_depth=100000", "mqtt.write_buffer=16MB"]);
     let names = [(0, "a"), (0, "b"), (1, "c"), (1, "d")];
-    let mut members = names.map(|(worker, name)| node.id(node.id_on(worker, name)));
+    let mut members = names.map(|(worker, name)| node.connect_as(node.id_on(worker, name)));
     for member in &mut members {
         member.subscribe("$share/g/t", 0);
     }
-    let mut publishers = [0, 1].map(|worker| node.id(node.id_on(worker, "publisher")));
+    let mut publishers = [0, 1].map(|worker| node.connect_as(node.id_on(worker, "publisher")));
     for turn in 0..50 {
         for (part, publisher) in (0..).zip(&mut publishers) {
             send(publisher, Q0, (0..100).map(|number| turn * 200 + part * 100 + number));
@@ -58,11 +58,11 @@ fn group_members_share_evenly() {
 #[test]
 fn groups_and_subscribers_get_their_own_qos() {
     let node = Node::new(&[]);
-    let mut both = node.id(node.id_on(1, "both"));
+    let mut both = node.connect_as(node.id_on(1, "both"));
     for (id, filter, qos) in [(1, "t", 0), (2, "$share/g/t", 1), (3, "$share/h/t", 2), (4, "$share/g/+", 1)] {
         both.send(subscribe(V5, 1, id, &[(filter, qos)])).line();
     }
-    let mut publisher = node.id(node.id_on(0, "publisher"));
+    let mut publisher = node.connect_as(node.id_on(0, "publisher"));
     publisher.send(publish(V5, Q2, 1, "x")).until_pong();
     let mut lines = both.until_pong();
     lines.sort_unstable();
@@ -80,11 +80,11 @@ fn groups_and_subscribers_get_their_own_qos() {
 #[test]
 fn shared_subscription_gets_nothing_retained() {
     let node = Node::new(&[]);
-    let mut publisher = node.id(node.id_on(0, "publisher"));
+    let mut publisher = node.connect_as(node.id_on(0, "publisher"));
     let mut retained = publish(V5, Q0, 0, "kept");
     retained[0] |= 1;
     publisher.send(retained).until_pong();
-    let mut member = node.id(node.id_on(1, "member"));
+    let mut member = node.connect_as(node.id_on(1, "member"));
     member.subscribe("$share/g/t", 0);
     assert_eq!(member.until_pong(), Vec::<String>::new());
     member.send(unsubscribe(V5, 2, &["t", "$share/g/t"]));
@@ -95,23 +95,23 @@ fn shared_subscription_gets_nothing_retained() {
 }
 
 #[test]
-fn where_the_configuration_says_no_the_subscription_is_refused() {
+fn disabled_shared_subscription_is_refused() {
     let node = Node::new(&["mqtt.shared_subscription=false"]);
-    let mut client = node.id("a");
+    let mut client = node.connect_as("a");
     client.send(subscribe(V5, 1, 0, &[("$share/g/t", 1)]));
     assert_eq!(client.line(), "SUBACK #1 [9e]");
 }
 
 #[test]
-fn away_group_queues_at_one_member() {
+fn offline_group_queues_at_one_member() {
     let node = Node::new(&[]);
     let (away, here) = (node.id_on(0, "away"), node.id_on(1, "here"));
-    let mut publisher = node.id(node.id_on(0, "publisher"));
+    let mut publisher = node.connect_as(node.id_on(0, "publisher"));
     for id in [away, here] {
-        kept(&node, id).subscribe("$share/g/t", 1);
+        persistent_client(&node, id).subscribe("$share/g/t", 1);
     }
-    node.until("both away", || node.count().1 == 1);
-    let mut member = kept(&node, here);
+    node.wait_until("both away", || node.count().1 == 1);
+    let mut member = persistent_client(&node, here);
     send(&mut publisher, Q1, 0..20);
     assert_eq!(payloads(&mut member), numbers(20));
     for number in 1..=20 {
@@ -119,10 +119,13 @@ fn away_group_queues_at_one_member() {
     }
     member.until_pong();
     drop(member);
-    node.until("both away", || node.count().1 == 1);
+    node.wait_until("both away", || node.count().1 == 1);
     send(&mut publisher, Q1, 0..20);
-    let mut all: Vec<u32> =
-        [away, here].iter().flat_map(|id| payloads(&mut kept(&node, id))).map(|p| p.parse().unwrap()).collect();
+    let mut all: Vec<u32> = [away, here]
+        .iter()
+        .flat_map(|id| payloads(&mut persistent_client(&node, id)))
+        .map(|p| p.parse().unwrap())
+        .collect();
     all.sort_unstable();
     all.dedup();
     assert_eq!(all, (0..20).collect::<Vec<_>>(), "each is queued for somebody");
@@ -133,16 +136,16 @@ fn unacked_qos_1_goes_to_another_member() {
     for is_kept in [false, true] {
         let node = Node::new(&["mqtt.max_inflight=5", "persistence.queue_wait=1m"]);
         let id = node.id_on(1, "leaver");
-        let mut leaver = if is_kept { kept(&node, id) } else { node.id(id) };
+        let mut leaver = if is_kept { persistent_client(&node, id) } else { node.connect_as(id) };
         leaver.subscribe("$share/g/t", 1);
-        let mut publisher = node.id(node.id_on(0, "publisher"));
+        let mut publisher = node.connect_as(node.id_on(0, "publisher"));
         send(&mut publisher, Q1, 0..20);
         assert_eq!(payloads(&mut leaver), numbers(5), "5 in flight, 15 queued");
-        let mut other = node.id(node.id_on(0, "other"));
+        let mut other = node.connect_as(node.id_on(0, "other"));
         other.subscribe("$share/g/t", 1);
         drop(leaver);
         let mut got = Vec::new();
-        node.until("all of it with the other", || {
+        node.wait_until("all of it with the other", || {
             for line in other.until_pong() {
                 let (payload, id) = line["PUBLISH t=".len()..].split_once(" q1 #").unwrap();
                 other.send(puback(id.split(' ').next().unwrap().parse().unwrap()));
@@ -153,15 +156,15 @@ fn unacked_qos_1_goes_to_another_member() {
         assert_eq!(got, numbers(20), "in their order");
         assert_eq!(node.metric(Metric::SharedRedispatched), 20);
         if is_kept {
-            assert_eq!(payloads(&mut kept(&node, id)), Vec::<String>::new(), "it is not sent twice");
+            assert_eq!(payloads(&mut persistent_client(&node, id)), Vec::<String>::new(), "it is not sent twice");
         }
     }
 }
 
 /// Receives and acknowledges messages until there are `count`. Returns their numbers.
-fn work(node: &Node, member: &mut Client, count: usize) -> Vec<u32> {
+fn consume(node: &Node, member: &mut Client, count: usize) -> Vec<u32> {
     let mut got = Vec::new();
-    node.until("all of them with it", || {
+    node.wait_until("all of them with it", || {
         for line in member.until_pong() {
             let (payload, id) = line["PUBLISH t=".len()..].split_once(" q1 #").unwrap();
             member.send(puback(id.split(' ').next().unwrap().parse().unwrap()));
@@ -174,16 +177,16 @@ fn work(node: &Node, member: &mut Client, count: usize) -> Vec<u32> {
 }
 
 #[test]
-fn a_member_that_hangs_keeps_no_more_than_it_was_sent() {
+fn stuck_member_keeps_only_in_flight_messages() {
     for (worker, waiting) in [(0, 20), (1, 20), (0, 200), (1, 200)] {
         let node = Node::new(&["mqtt.max_inflight=5", "persistence.queue_depth=150", "persistence.queue_wait=50ms"]);
-        let mut hung = node.id(node.id_on(1, "hung"));
+        let mut hung = node.connect_as(node.id_on(1, "hung"));
         hung.subscribe("$share/g/t", 1);
-        let mut well = node.id(node.id_on(worker, "well"));
+        let mut well = node.connect_as(node.id_on(worker, "well"));
         well.subscribe("$share/g/t", 1);
-        let mut publisher = node.id(node.id_on(0, "publisher"));
+        let mut publisher = node.connect_as(node.id_on(0, "publisher"));
         send(&mut publisher, Q1, 0..waiting);
-        let working = work(&node, &mut well, waiting as usize - 5);
+        let working = consume(&node, &mut well, waiting as usize - 5);
         let kept: Vec<u32> = payloads(&mut hung).iter().map(|payload| payload.parse().unwrap()).collect();
         let mut all = [kept.clone(), working].concat();
         all.sort_unstable();
@@ -196,32 +199,32 @@ fn a_member_that_hangs_keeps_no_more_than_it_was_sent() {
 fn sent_qos_2_stays_with_its_member() {
     let node = Node::new(&["mqtt.max_inflight=5"]);
     let id = node.id_on(1, "leaver");
-    let mut leaver = kept(&node, id);
+    let mut leaver = persistent_client(&node, id);
     leaver.subscribe("$share/g/t", 2);
-    let mut publisher = node.id(node.id_on(0, "publisher"));
+    let mut publisher = node.connect_as(node.id_on(0, "publisher"));
     send(&mut publisher, Q2, 0..8);
     assert_eq!(payloads(&mut leaver), numbers(5));
-    let mut other = node.id(node.id_on(0, "other"));
+    let mut other = node.connect_as(node.id_on(0, "other"));
     other.subscribe("$share/g/t", 2);
     drop(leaver);
     let mut got = Vec::new();
-    node.until("the rest with the other", || {
+    node.wait_until("the rest with the other", || {
         got.append(&mut payloads(&mut other));
         got.len() >= 3
     });
     assert_eq!(got, ["5", "6", "7"]);
-    assert_eq!(payloads(&mut kept(&node, id)), numbers(5), "exactly once is one member's to finish");
+    assert_eq!(payloads(&mut persistent_client(&node, id)), numbers(5), "exactly once is one member's to finish");
 }
 
 #[test]
-fn unsubscribing_member_leaves_its_queue() {
+fn unsubscribe_reassigns_queued_messages() {
     let node = Node::new(&["mqtt.max_inflight=5"]);
-    let mut leaver = node.id(node.id_on(1, "leaver"));
+    let mut leaver = node.connect_as(node.id_on(1, "leaver"));
     leaver.subscribe("$share/g/t", 1);
-    let mut publisher = node.id(node.id_on(0, "publisher"));
+    let mut publisher = node.connect_as(node.id_on(0, "publisher"));
     send(&mut publisher, Q1, 0..8);
     assert_eq!(payloads(&mut leaver), numbers(5));
-    let mut other = node.id(node.id_on(0, "other"));
+    let mut other = node.connect_as(node.id_on(0, "other"));
     other.subscribe("$share/g/t", 1);
     leaver.send(unsubscribe(V5, 2, &["$share/g/t"]));
     assert_eq!(leaver.line(), "UNSUBACK #2 [00]");

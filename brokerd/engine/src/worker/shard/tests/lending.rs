@@ -7,19 +7,19 @@ use super::*;
 use crate::worker::mailbox::Mail;
 
 /// Mail that reports which thread handles it.
-fn question() -> (Mail, Receiver<ThreadId>) {
+fn probe_mail() -> (Mail, Receiver<ThreadId>) {
     let (tell, told) = sync_channel(1);
     (Mail::Call(Box::new(move |_| tell.send(current().id()).unwrap())), told)
 }
 
 #[test]
-fn small_work_for_a_worker_that_sleeps_is_done_by_who_brings_it() {
+fn sender_handles_small_mail_for_sleeping_worker() {
     let node = Node::new(&[]);
-    let mailbox = node.workers.boxes.of(1);
-    let (mut mail, done_by) = question();
-    node.until("asleep", || {
-        let (another, _) = question();
-        match mailbox.carry_out(std::mem::replace(&mut mail, another)) {
+    let mailbox = node.workers.mailboxes.get(1);
+    let (mut mail, done_by) = probe_mail();
+    node.wait_until("asleep", || {
+        let (another, _) = probe_mail();
+        match mailbox.try_handle_inline(std::mem::replace(&mut mail, another)) {
             None => true,
             Some(back) => {
                 mail = back;
@@ -28,21 +28,21 @@ fn small_work_for_a_worker_that_sleeps_is_done_by_who_brings_it() {
         }
     });
     assert_eq!(done_by.recv(), Ok(current().id()));
-    assert_ne!(node.ask(1, |_| current().id()), current().id(), "it wakes, and has its shard again");
+    assert_ne!(node.call(1, |_| current().id()), current().id(), "it wakes, and has its shard again");
 }
 
 #[test]
 fn awake_worker_lends_nothing() {
     let node = Node::new(&[]);
-    let mailbox = node.workers.boxes.of(1);
+    let mailbox = node.workers.mailboxes.get(1);
     let ((go_on, wait), (busy, is_busy)) = (sync_channel::<()>(1), sync_channel(1));
     mailbox.post(Mail::Call(Box::new(move |_| {
         busy.send(()).unwrap();
         wait.recv().unwrap();
     })));
     is_busy.recv().unwrap();
-    let (mail, done_by) = question();
-    let back = mailbox.carry_out(mail).expect("it is awake");
+    let (mail, done_by) = probe_mail();
+    let back = mailbox.try_handle_inline(mail).expect("it is awake");
     mailbox.post(back);
     go_on.send(()).unwrap();
     assert_ne!(done_by.recv(), Ok(current().id()));
@@ -51,7 +51,8 @@ fn awake_worker_lends_nothing() {
 #[test]
 fn sleeping_workers_keep_message_order() {
     let node = Node::new(&[]);
-    let (mut reader, mut publisher) = (node.id(node.id_on(1, "reader")), node.id(node.id_on(0, "publisher")));
+    let (mut reader, mut publisher) =
+        (node.connect_as(node.id_on(1, "reader")), node.connect_as(node.id_on(0, "publisher")));
     reader.subscribe("t", 1);
     // A single message, a few, and more than another thread handles for a sleeping worker.
     for (round, count) in [1, 1, 3, 20, 1, 4, 5, 1].into_iter().cycle().take(200).enumerate() {

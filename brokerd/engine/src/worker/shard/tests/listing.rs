@@ -10,11 +10,11 @@ fn filters(node: &Node, ids: &[Arc<str>], behind: Option<&str>, limit: usize) ->
 }
 
 #[test]
-fn sessions_are_found_by_name_in_the_order_that_was_asked_for() {
+fn lookup_by_id_keeps_request_order() {
     let node = Node::new(&[]);
     let names: [&'static str; 4] = [node.id_on(0, "a"), node.id_on(1, "b"), node.id_on(0, "c"), node.id_on(1, "d")];
     let _clients = names.map(|name| {
-        let mut client = node.id(name);
+        let mut client = node.connect_as(name);
         client.subscribe("2", 0).subscribe("3", 0).subscribe("1", 0);
         client
     });
@@ -41,13 +41,13 @@ fn sessions_are_found_by_name_in_the_order_that_was_asked_for() {
 }
 
 #[test]
-fn an_operator_subscribes_a_client_and_ends_it() {
+fn operator_subscribes_and_unsubscribes_client() {
     let node = Node::new(&["mqtt.max_subscriptions=2"]);
-    let mut client = node.id("a");
+    let mut client = node.connect_as("a");
     let subscribe = |id, filter: &str, qos| node.runtime.block_on(node.workers.subscribe(id, filter.into(), qos));
     let unsubscribe = |id, filter: &str| node.runtime.block_on(node.workers.unsubscribe(id, filter.into()));
     assert_eq!(subscribe("a", "t/+", 1), Some(Ok(())));
-    let mut publisher = node.id("b");
+    let mut publisher = node.connect_as("b");
     publisher.send(packets::publish_with(V5, Q0, 0, false, "t/1", &[], "x"));
     assert!(client.line().starts_with("PUBLISH"), "it gets what it did not ask for");
     assert_eq!(unsubscribe("a", "t/+"), Some(true));

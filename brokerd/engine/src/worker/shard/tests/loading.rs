@@ -8,10 +8,10 @@ use store::{Batch, Op, Settings, Store};
 use tokio::sync::Semaphore;
 
 use super::packets::*;
-use super::slow_store::Slow;
+use super::slow_store::SlowBackend;
 use super::*;
 
-fn kept(id: &'static str) -> Connect {
+fn persistent(id: &'static str) -> Connect {
     Connect { client_id: id, ..Connect::kept(V5) }
 }
 
@@ -19,29 +19,29 @@ fn kept(id: &'static str) -> Connect {
 fn short_connection_loses_no_queue() {
     const MESSAGES: u16 = 300; // more than a page
     let pages = Arc::new(Semaphore::new(0));
-    let backend = Slow { pages: pages.clone(), ..Slow::new(Arc::new(Semaphore::new(1))) };
-    let node = Node::keeping(Arc::new(Store::embedded(Arc::new(backend), Settings::default()).unwrap()));
+    let backend = SlowBackend { pages: pages.clone(), ..SlowBackend::new(Arc::new(Semaphore::new(1))) };
+    let node = Node::with_store(Arc::new(Store::embedded(Arc::new(backend), Settings::default()).unwrap()));
     let worker = node.worker_of("panel");
-    node.client(kept("panel")).subscribe("t", 1);
-    node.until("away", || node.count() == (1, 0));
-    let mut pump = node.id("pump");
+    node.client(persistent("panel")).subscribe("t", 1);
+    node.wait_until("away", || node.count() == (1, 0));
+    let mut pump = node.connect_as("pump");
     for id in 1..=MESSAGES {
         pump.send(publish(V5, Q1, id, &id.to_string()));
         assert!(pump.line().starts_with(&format!("PUBACK #{id}")));
     }
 
     let mut panel = node.unconnected_client(V5);
-    panel.send(kept("panel").bytes());
+    panel.send(persistent("panel").bytes());
     pages.add_permits(1);
     let missing = || {
-        node.ask(worker, |shard| {
+        node.call(worker, |shard| {
             let slot = shard.sessions.find("panel").unwrap();
             shard.sessions.at_mut(slot).unwrap().session.missing()
         })
     };
-    node.until("the first page is here", || missing() > Some(1));
+    node.wait_until("the first page is here", || missing() > Some(1));
     // Simulate the end of a connection.
-    node.ask(worker, |shard| shard.unload(shard.sessions.find("panel").unwrap()));
+    node.call(worker, |shard| shard.unload_bodies(shard.sessions.find("panel").unwrap()));
     pages.add_permits(100);
 
     assert_eq!(panel.line(), "CONNACK 0x00");
@@ -54,108 +54,110 @@ fn short_connection_loses_no_queue() {
 }
 
 #[test]
-fn queue_lost_by_server_is_noticed_in_pages() {
+fn lost_queue_is_detected_by_pages() {
     const MESSAGES: u16 = 60;
-    const LEFT: u16 = 20;
+    const SURVIVING: u16 = 20;
     const PAGES: usize = 1000;
     let pages = Arc::new(Semaphore::new(PAGES));
-    let backend = Slow { pages: pages.clone(), ..Slow::new(Arc::new(Semaphore::new(1))) };
+    let backend = SlowBackend { pages: pages.clone(), ..SlowBackend::new(Arc::new(Semaphore::new(1))) };
     let store = Arc::new(Store::embedded(Arc::new(backend), Settings::default()).unwrap());
-    let node = Node::keeping(store.clone());
-    node.client(kept("panel")).subscribe("t", 1);
-    node.until("away", || node.count() == (1, 0));
-    let mut pump = node.id("pump");
+    let node = Node::with_store(store.clone());
+    node.client(persistent("panel")).subscribe("t", 1);
+    node.wait_until("away", || node.count() == (1, 0));
+    let mut pump = node.connect_as("pump");
     for id in 1..=MESSAGES {
         pump.send(publish(V5, Q1, id, &id.to_string())).line();
     }
     // Simulate a failover to a replica that has only the first messages.
-    let (sid, epoch) = node.look("panel", |entry| (entry.sid().unwrap(), entry.epoch.0)).unwrap();
-    let lost = Op::AckRange { sid, epoch, first: u64::from(LEFT) + 1, last: u64::from(MESSAGES) };
+    let (sid, epoch) = node.with_entry("panel", |entry| (entry.sid().unwrap(), entry.epoch.0)).unwrap();
+    let lost = Op::AckRange { sid, epoch, first: u64::from(SURVIVING) + 1, last: u64::from(MESSAGES) };
     assert!(store.submit(Batch { ops: vec![lost], done: Box::new(|_| ()) }).is_ok());
 
     let mut panel = node.unconnected_client(V5);
-    panel.send(kept("panel").bytes());
+    panel.send(persistent("panel").bytes());
     assert_eq!(panel.line(), "CONNACK 0x00");
-    for id in 1..=LEFT {
+    for id in 1..=SURVIVING {
         let line = panel.line();
         assert!(line.starts_with(&format!("PUBLISH t={id} q1")), "{line}");
         panel.send(puback(lines::id_of(&line).unwrap()));
     }
     assert_eq!(panel.until_pong(), Vec::<String>::new());
-    assert_eq!(node.metric(Metric::StoreLost), u64::from(MESSAGES - LEFT));
+    assert_eq!(node.metric(Metric::StoreLost), u64::from(MESSAGES - SURVIVING));
     assert_eq!(PAGES - pages.available_permits(), 2, "pages were read");
 }
 
 /// A second node, which accepts wills only with a permit.
-struct Keeper {
-    here: Arc<dyn Elsewhere>,
+struct WillHolder {
+    inner: Arc<dyn ClusterRegistry>,
     is_asked: AtomicBool,
-    may: Semaphore,
+    permits: Semaphore,
 }
 
-impl Elsewhere for Keeper {
+impl ClusterRegistry for WillHolder {
     fn claim(&self, claim: Claim) -> Boxed<'_, Result<Grant, Refusal>> {
-        self.here.claim(claim)
+        self.inner.claim(claim)
     }
     fn release(&self, _: &Arc<str>, _: Epoch) {}
     fn entrust(&self, _: LastWill) -> Boxed<'_, ()> {
         self.is_asked.store(true, Ordering::Release);
-        Box::pin(async { drop(self.may.acquire().await) })
+        Box::pin(async { drop(self.permits.acquire().await) })
     }
 }
 
 /// Ends the first connection of a client by `leave`, and returns the next one. Meanwhile, the first has an
 /// unacknowledged message, and the will of the next is on its way to another node.
-fn ends_meanwhile(leave: impl FnOnce(Client)) -> (Node, Client) {
-    let keeper = Arc::new(Keeper { here: here(), is_asked: AtomicBool::new(false), may: Semaphore::new(0) });
+fn disconnect_during_takeover(leave: impl FnOnce(Client)) -> (Node, Client) {
+    let keeper =
+        Arc::new(WillHolder { inner: standalone(), is_asked: AtomicBool::new(false), permits: Semaphore::new(0) });
     let store = Store::embedded(store::memory(), Settings::default()).unwrap();
-    let node = Node::with(&[], |_| Arc::new(Alone), keeper.clone(), Some(Arc::new(store)));
-    let mut old = node.client(kept("panel"));
+    let node = Node::with(&[], |_| Arc::new(StandaloneForward), keeper.clone(), Some(Arc::new(store)));
+    let mut old = node.client(persistent("panel"));
     old.subscribe("t", 1);
-    node.id("pump").send(publish(V5, Q1, 1, "x")).line();
+    node.connect_as("pump").send(publish(V5, Q1, 1, "x")).line();
     assert_eq!(old.line(), "PUBLISH t=x q1 #1");
     let mut new = node.unconnected_client(V5);
-    new.send(kept("panel").will(0).bytes());
-    node.until("its will is on its way", || keeper.is_asked.load(Ordering::Acquire));
+    new.send(persistent("panel").will(0).bytes());
+    node.wait_until("its will is on its way", || keeper.is_asked.load(Ordering::Acquire));
     leave(old);
-    node.until("the first has ended", || node.look("panel", |entry| entry.conn.is_some()) != Some(true));
-    keeper.may.add_permits(1);
+    node.wait_until("the first has ended", || node.with_entry("panel", |entry| entry.conn.is_some()) != Some(true));
+    keeper.permits.add_permits(1);
     assert_eq!(new.line(), "CONNACK 0x00");
     (node, new)
 }
 
 #[test]
 fn in_flight_messages_survive_takeover() {
-    let (_node, mut new) = ends_meanwhile(drop);
+    let (_node, mut new) = disconnect_during_takeover(drop);
     assert_eq!(new.line(), "PUBLISH t=x q1 #1 dup");
 }
 
 #[test]
-fn session_replacing_an_ended_one_is_stored() {
-    let (node, mut new) = ends_meanwhile(|mut old| drop(old.send(disconnect(0, Some(0))).next()));
+fn replacement_of_ended_session_is_stored() {
+    let (node, mut new) = disconnect_during_takeover(|mut old| drop(old.send(disconnect(0, Some(0))).next()));
     assert_eq!(new.until_pong(), Vec::<String>::new());
-    assert_eq!(node.look("panel", |entry| entry.sid().is_some()), Some(true));
+    assert_eq!(node.with_entry("panel", |entry| entry.sid().is_some()), Some(true));
 }
 
 #[test]
 fn hanging_disk_refuses_connect_in_time() {
     let may = Arc::new(Semaphore::new(1));
-    let store = Store::embedded(Arc::new(Slow::new(may.clone())), Settings::default()).unwrap();
+    let store = Store::embedded(Arc::new(SlowBackend::new(may.clone())), Settings::default()).unwrap();
     let store = Arc::new(store);
-    let node = Node::with(&["mqtt.connect_timeout=1s"], |_| Arc::new(Alone), here(), Some(store.clone()));
-    node.client(kept("panel")).subscribe("t", 1);
-    node.until("away", || node.count() == (1, 0));
-    let mut pump = node.id("pump");
+    let node =
+        Node::with(&["mqtt.connect_timeout=1s"], |_| Arc::new(StandaloneForward), standalone(), Some(store.clone()));
+    node.client(persistent("panel")).subscribe("t", 1);
+    node.wait_until("away", || node.count() == (1, 0));
+    let mut pump = node.connect_as("pump");
     pump.send(publish(V5, Q1, 1, "x")).line();
 
     let hangs = node.runtime.block_on(may.acquire()).unwrap();
     pump.send(publish(V5, Q1, 2, "y"));
-    let waits = || node.look("panel", |entry| entry.session.depths().2) == Some(2);
-    node.until("a commit hangs", waits);
+    let waits = || node.with_entry("panel", |entry| entry.session.depths().2) == Some(2);
+    node.wait_until("a commit hangs", waits);
     // One waits for messages. The other waits for a place, which replaces the existing session.
     let mut refused = [false, true].map(|clean| {
         let mut client = node.unconnected_client(V5);
-        client.send(Connect { clean, ..kept("panel") }.bytes());
+        client.send(Connect { clean, ..persistent("panel") }.bytes());
         client
     });
     for client in &mut refused {
@@ -167,14 +169,14 @@ fn hanging_disk_refuses_connect_in_time() {
 
     drop(hangs);
     assert_eq!(pump.line(), "PUBACK #2");
-    node.until("the session is over, as its client had asked", || node.count() == (1, 1));
+    node.wait_until("the session is over, as its client had asked", || node.count() == (1, 1));
     let kept_sessions = || {
         node.runtime.block_on(async {
             store.flush().await.unwrap();
             store.scan_sessions(None, 10, false).await.unwrap().items.len()
         })
     };
-    node.until("nothing of it is kept", || kept_sessions() == 0);
-    node.client(kept("panel")).subscribe("t", 1);
+    node.wait_until("nothing of it is kept", || kept_sessions() == 0);
+    node.client(persistent("panel")).subscribe("t", 1);
     assert_eq!(kept_sessions(), 1);
 }

@@ -3,32 +3,32 @@
 #![allow(clippy::unwrap_used, clippy::expect_used)]
 
 mod adopting;
+mod backpressure;
 mod bounds;
-mod chased;
 mod commit_delay;
+mod concurrent_claims;
 mod connect_queue;
-mod crossing;
-mod delaying;
+mod cross_worker;
+mod delayed;
 mod fairness;
-mod flow;
-mod following;
 mod groups;
-mod handing;
+mod idle_clock;
+mod large_requests;
 mod lending;
 mod listing;
 mod loading;
 mod moving;
 mod outage;
 mod overload;
-mod passing;
 mod peers;
-mod pieces;
-mod quiet;
 mod reading;
+mod reassignment;
 mod replay;
 mod revoking;
+mod shared_store;
 mod slow_store;
 mod takeover;
+mod transfer;
 mod write_delay;
 
 #[allow(dead_code, reason = "the session's own tests use all of it")]
@@ -48,9 +48,9 @@ use std::time::Duration;
 use brokerd_access::auth::Access;
 use brokerd_base::metrics::Metrics;
 use brokerd_base::overload::Overload;
-use brokerd_base::registry::{Clock, Elsewhere, OnlyHere};
+use brokerd_base::registry::{Clock, ClusterRegistry, StandaloneRegistry};
 use brokerd_base::retain::{Limits, Retained};
-use brokerd_base::router::{Alone, Forward, Index};
+use brokerd_base::router::{Forward, Index, StandaloneForward};
 use brokerd_config::{self as config, Config, Machine, Sources};
 use mqtt::{Qos, Version};
 use packets::Connect;
@@ -61,14 +61,14 @@ use crate::listener::Listeners;
 use crate::worker::mailbox::Mail;
 use crate::worker::sessions::entry::Entry;
 use crate::worker::shard::Shard;
-use crate::worker::start::Parts;
+use crate::worker::start::Dependencies;
 use crate::worker::workers::Workers;
 
 const Q0: Qos = Qos::AtMostOnce;
 const Q1: Qos = Qos::AtLeastOnce;
 const V5: Version = Version::V5;
 
-fn configured(set: &[&str]) -> Config {
+fn load_config(set: &[&str]) -> Config {
     let set = ["listeners.tcp.default.bind=127.0.0.1:0", "node.workers=2"].iter().chain(set);
     let machine = Machine { host_name: "here".into(), root: false };
     let sources = Sources {
@@ -80,8 +80,8 @@ fn configured(set: &[&str]) -> Config {
     config::load(&sources).expect("a configuration that is valid")
 }
 
-fn here() -> Arc<dyn Elsewhere> {
-    Arc::new(OnlyHere::new(Arc::new(Clock::new(0, Duration::from_secs(60)))))
+fn standalone() -> Arc<dyn ClusterRegistry> {
+    Arc::new(StandaloneRegistry::new(Arc::new(Clock::new(0, Duration::from_secs(60)))))
 }
 
 struct Node {
@@ -96,29 +96,29 @@ struct Node {
 
 impl Node {
     fn new(set: &[&str]) -> Self {
-        Self::beside(set, |_| Arc::new(Alone))
+        Self::with_forward(set, |_| Arc::new(StandaloneForward))
     }
 
-    fn beside(set: &[&str], forward: impl FnOnce(&Workers) -> Arc<dyn Forward>) -> Self {
-        Self::with(set, forward, here(), None)
+    fn with_forward(set: &[&str], forward: impl FnOnce(&Workers) -> Arc<dyn Forward>) -> Self {
+        Self::with(set, forward, standalone(), None)
     }
 
-    fn keeping(store: Arc<store::Store>) -> Self {
-        Self::with(&[], |_| Arc::new(Alone), here(), Some(store))
+    fn with_store(store: Arc<store::Store>) -> Self {
+        Self::with(&[], |_| Arc::new(StandaloneForward), standalone(), Some(store))
     }
 
     fn with(
         set: &[&str],
         forward: impl FnOnce(&Workers) -> Arc<dyn Forward>,
-        elsewhere: Arc<dyn Elsewhere>,
+        elsewhere: Arc<dyn ClusterRegistry>,
         store: Option<Arc<store::Store>>,
     ) -> Self {
-        let config = configured(set);
+        let config = load_config(set);
         let workers = Workers::new(&config.node);
         let (metrics, overload) = (Metrics::default(), Arc::new(Overload::new(100)));
         let begins = CancellationToken::new();
         begins.cancel();
-        let parts = Parts {
+        let parts = Dependencies {
             begins,
             index: Arc::new(Index::default()),
             clock: Arc::new(brokerd_base::registry::Clock::new(0, Duration::from_secs(60))),
@@ -159,41 +159,41 @@ impl Node {
         Self { workers, address, metrics, overload, runtime, stop, accepting: Some(accepting) }
     }
 
-    fn ask<T: Send + 'static>(&self, worker: u16, question: impl FnOnce(&mut Shard) -> T + Send + 'static) -> T {
-        self.runtime.block_on(self.workers.ask(worker, question)).expect("the worker lives")
+    fn call<T: Send + 'static>(&self, worker: u16, question: impl FnOnce(&mut Shard) -> T + Send + 'static) -> T {
+        self.runtime.block_on(self.workers.call(worker, question)).expect("the worker lives")
     }
 
     /// Blocks a worker's mail until the returned sender is dropped.
-    fn hold(&self, worker: u16) -> SyncSender<()> {
+    fn block_worker(&self, worker: u16) -> SyncSender<()> {
         let (begun, begins) = sync_channel(1);
         let (let_go, held) = sync_channel(1);
         let wait = move |_: &mut Shard| {
             begun.send(()).unwrap();
             let _ = held.recv();
         };
-        self.workers.boxes.of(worker).post(Mail::Call(Box::new(wait)));
+        self.workers.mailboxes.get(worker).post(Mail::Call(Box::new(wait)));
         begins.recv().unwrap();
         let_go
     }
 
-    fn look<T: Send + 'static>(&self, id: &str, look: impl FnOnce(&Entry) -> T + Send + 'static) -> Option<T> {
+    fn with_entry<T: Send + 'static>(&self, id: &str, look: impl FnOnce(&Entry) -> T + Send + 'static) -> Option<T> {
         let owned = id.to_owned();
-        self.ask(self.worker_of(id), move |shard| {
+        self.call(self.worker_of(id), move |shard| {
             let slot = shard.sessions.find(&owned)?;
             shard.sessions.at(slot).map(look)
         })
     }
 
-    fn until(&self, what: &str, mut is_so: impl FnMut() -> bool) {
+    fn wait_until(&self, what: &str, mut is_so: impl FnMut() -> bool) {
         let begin = tokio::time::Instant::now();
         while !is_so() {
             assert!(begin.elapsed() < Duration::from_secs(10), "in ten seconds: not {what}");
-            self.ask(0, |_| ()); // gives the worker time to work
+            self.call(0, |_| ()); // gives the worker time to work
         }
     }
 
     fn worker_of(&self, id: &str) -> u16 {
-        self.workers.boxes.worker_of(id)
+        self.workers.mailboxes.worker_of(id)
     }
 
     fn id_on(&self, worker: u16, prefix: &str) -> &'static str {
@@ -217,7 +217,7 @@ impl Node {
         client
     }
 
-    fn id(&self, id: &'static str) -> Client {
+    fn connect_as(&self, id: &'static str) -> Client {
         self.client(Connect { client_id: id, ..Connect::new(V5) })
     }
 
@@ -254,7 +254,7 @@ impl Client {
     /// The next packet as text, or `None` if the server has closed the connection.
     fn next(&mut self) -> Option<String> {
         loop {
-            if let Some(length) = whole(&self.bytes) {
+            if let Some(length) = packet_len(&self.bytes) {
                 let packet: Vec<u8> = self.bytes.drain(..length).collect();
                 return Some(lines::lines(self.version, &packet).remove(0));
             }
@@ -280,7 +280,7 @@ impl Client {
     }
 
     /// Like [`Self::until_pong`], without the packet identifiers. Those of a session that has moved are random.
-    fn without_ids(&mut self) -> Vec<String> {
+    fn lines_without_ids(&mut self) -> Vec<String> {
         let strip = |line: &String| line.split(' ').filter(|word| !word.starts_with('#')).collect::<Vec<_>>().join(" ");
         self.until_pong().iter().map(strip).collect()
     }
@@ -293,7 +293,7 @@ impl Client {
 }
 
 /// The length of the first packet, if complete.
-fn whole(bytes: &[u8]) -> Option<usize> {
+fn packet_len(bytes: &[u8]) -> Option<usize> {
     let mut length = 0;
     for (at, byte) in bytes.iter().skip(1).take(4).enumerate() {
         length |= usize::from(byte & 0x7F) << (7 * at);

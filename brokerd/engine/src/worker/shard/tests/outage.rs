@@ -9,7 +9,7 @@ use store::{Settings, State, Store};
 use tokio::sync::Semaphore;
 
 use super::packets::*;
-use super::slow_store::{HEARS_NOTHING, SENDS_NOTHING, Slow, WELL};
+use super::slow_store::{DROPS_REQUESTS, DROPS_RESPONSES, LINK_UP, SlowBackend};
 use super::*;
 
 const Q2: Qos = Qos::ExactlyOnce;
@@ -17,24 +17,24 @@ const V311: Version = Version::V311;
 
 /// A node, and the state of its connection to the server.
 fn node() -> (Node, Arc<AtomicU8>, Arc<Store>) {
-    let link = Arc::new(AtomicU8::new(WELL));
-    let backend = Slow { link: link.clone(), ..Slow::new(Arc::new(Semaphore::new(1))) };
+    let link = Arc::new(AtomicU8::new(LINK_UP));
+    let backend = SlowBackend { link: link.clone(), ..SlowBackend::new(Arc::new(Semaphore::new(1))) };
     let settings = Settings { timeout: Duration::from_millis(100), ..Settings::default() };
     let store = Arc::new(Store::embedded(Arc::new(backend), settings).unwrap());
-    (Node::keeping(store.clone()), link, store)
+    (Node::with_store(store.clone()), link, store)
 }
 
-fn kept(version: Version, id: &'static str) -> Connect {
+fn persistent(version: Version, id: &'static str) -> Connect {
     Connect { client_id: id, ..Connect::kept(version) }
 }
 
 /// Publishes a QoS 2 message during an outage, which may prevent its commit. The publisher gets no answer or an error,
 /// and repeats the message.
-fn comes_once(version: Version, receiver_at: u16, trouble: u8) {
+fn assert_exactly_once(version: Version, receiver_at: u16, trouble: u8) {
     let (node, link, _) = node();
     let receiver = node.id_on(receiver_at, "receiver");
-    node.client(kept(V5, receiver)).subscribe("t", 2);
-    let publisher = kept(version, node.id_on(0, "publisher"));
+    node.client(persistent(V5, receiver)).subscribe("t", 2);
+    let publisher = persistent(version, node.id_on(0, "publisher"));
     let mut first = node.client(publisher.clone());
 
     link.store(trouble, Ordering::Release);
@@ -43,65 +43,67 @@ fn comes_once(version: Version, receiver_at: u16, trouble: u8) {
     assert_eq!(first.next().map(|line| line.chars().take(15).collect()), end, "it is not acknowledged");
     assert!(node.metric(Metric::StoreLate) > 0);
 
-    link.store(WELL, Ordering::Release);
+    link.store(LINK_UP, Ordering::Release);
     let mut again = node.client(publisher);
     again.send(publish_dup(version, Q2, 1, "x"));
     assert_eq!(again.line(), "PUBREC #1");
     again.send(pubrel(1));
     assert_eq!(again.line(), "PUBCOMP #1");
-    let came = node.client(kept(V5, receiver)).until_pong();
+    let came = node.client(persistent(V5, receiver)).until_pong();
     assert_eq!(came.iter().filter(|line| line.starts_with("PUBLISH")).count(), 1, "{came:?}");
 }
 
 #[test]
-fn what_the_server_did_not_take_comes_once() {
+fn lost_request_delivers_once() {
     for version in [V5, V311] {
-        comes_once(version, 0, SENDS_NOTHING);
+        assert_exactly_once(version, 0, DROPS_REQUESTS);
     }
 }
 
 #[test]
-fn what_the_server_took_without_an_answer_comes_once() {
+fn lost_response_delivers_once() {
     for version in [V5, V311] {
-        comes_once(version, 0, HEARS_NOTHING);
+        assert_exactly_once(version, 0, DROPS_RESPONSES);
     }
 }
 
 #[test]
-fn what_goes_to_another_worker_comes_once_either_way() {
-    for (version, trouble) in [(V5, SENDS_NOTHING), (V311, SENDS_NOTHING), (V5, HEARS_NOTHING), (V311, HEARS_NOTHING)] {
-        comes_once(version, 1, trouble);
+fn outage_delivers_once_across_workers() {
+    for (version, trouble) in
+        [(V5, DROPS_REQUESTS), (V311, DROPS_REQUESTS), (V5, DROPS_RESPONSES), (V311, DROPS_RESPONSES)]
+    {
+        assert_exactly_once(version, 1, trouble);
     }
 }
 
 #[test]
 fn outage_delays_message_without_duplicate() {
-    for trouble in [SENDS_NOTHING, HEARS_NOTHING] {
+    for trouble in [DROPS_REQUESTS, DROPS_RESPONSES] {
         let (node, link, store) = node();
-        let receiver = kept(V5, node.id_on(0, "receiver"));
+        let receiver = persistent(V5, node.id_on(0, "receiver"));
         let mut there = node.client(receiver.clone());
         there.subscribe("t", 2);
-        let mut publisher = node.client(kept(V311, node.id_on(0, "publisher")));
+        let mut publisher = node.client(persistent(V311, node.id_on(0, "publisher")));
         link.store(trouble, Ordering::Release);
         publisher.send(publish(V311, Q2, 1, "x"));
         assert_eq!(publisher.next(), None);
         let heard: Vec<String> = std::iter::from_fn(|| there.next()).collect();
         assert!(!heard.iter().any(|line| line.starts_with("PUBLISH")), "it is not known to be kept: {heard:?}");
-        link.store(WELL, Ordering::Release);
+        link.store(LINK_UP, Ordering::Release);
         // Until then, a CONNECT that needs the store is refused.
-        node.until("the store answers again", || store.state() == State::Ok);
+        node.wait_until("the store answers again", || store.state() == State::Ok);
         let came = node.client(receiver).until_pong();
         assert_eq!(came.iter().filter(|line| line.starts_with("PUBLISH")).count(), 1, "{came:?}");
     }
 }
 
 #[test]
-fn clean_session_does_not_wait_for_other_changes_of_its_turn() {
+fn clean_session_connects_during_outage() {
     let (node, link, store) = node();
-    let mut publisher = node.client(kept(V311, "publisher"));
-    link.store(SENDS_NOTHING, Ordering::Release);
+    let mut publisher = node.client(persistent(V311, "publisher"));
+    link.store(DROPS_REQUESTS, Ordering::Release);
     publisher.send(publish(V311, Q2, 1, "x"));
-    node.until("the store is down", || matches!(store.state(), State::Down(_)));
+    node.wait_until("the store is down", || matches!(store.state(), State::Down(_)));
     // The retained message changes the store in the turn of the CONNECT, the SUBSCRIBE and the UNSUBSCRIBE.
     let packets: [&[u8]; 4] = [
         b"\x10\x0d\0\x04MQTT\x04\x02\0\0\0\x01c",
@@ -114,5 +116,5 @@ fn clean_session_does_not_wait_for_other_changes_of_its_turn() {
     let mut answers = [client.line(), client.line(), client.line()];
     answers.sort();
     assert_eq!(answers.each_ref().map(|line| line.split(' ').next().unwrap()), ["CONNACK", "SUBACK", "UNSUBACK"]);
-    link.store(WELL, Ordering::Release);
+    link.store(LINK_UP, Ordering::Release);
 }

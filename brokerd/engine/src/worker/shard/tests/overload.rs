@@ -9,13 +9,13 @@ use super::packets::*;
 use super::*;
 
 fn is_paused(node: &Node, id: &str) -> bool {
-    node.look(id, |entry| entry.conn.as_ref().is_some_and(|conn| conn.is_paused())) == Some(true)
+    node.with_entry(id, |entry| entry.conn.as_ref().is_some_and(|conn| conn.is_paused())) == Some(true)
 }
 
 #[test]
 fn fast_publisher_is_read_later() {
     let node = Node::new(&["listeners.tcp.default.messages_rate=50"]);
-    let (mut fast, mut other) = (node.id("fast"), node.id("other"));
+    let (mut fast, mut other) = (node.connect_as("fast"), node.connect_as("other"));
     other.subscribe("t", 0);
     let begun = Instant::now();
     // One write, so that the first read takes the maximum of 512 bytes, which are more than 50 messages.
@@ -30,10 +30,10 @@ fn fast_publisher_is_read_later() {
 }
 
 #[test]
-fn bytes_of_all_clients_of_a_listener_are_counted_together() {
+fn listener_rate_covers_all_clients() {
     let node = Node::new(&["listeners.tcp.default.total_bytes_rate=10KB"]);
     let payload = "x".repeat(4000);
-    let mut clients = [node.id("a"), node.id("b"), node.id("c")];
+    let mut clients = [node.connect_as("a"), node.connect_as("b"), node.connect_as("c")];
     for _ in 0..2 {
         for client in &mut clients {
             client.send(publish(V5, Q1, 1, &payload));
@@ -52,12 +52,12 @@ fn paused_client_is_not_closed_for_silence() {
     let ids = ["fast", "silent"];
     let [mut fast, _silent] = ids.map(|id| node.client(Connect { client_id: id, keep_alive: 60, ..Connect::new(V5) }));
     fast.send(publish(V5, Q0, 0, "x").repeat(200));
-    node.until("paused", || is_paused(&node, "fast"));
+    node.wait_until("paused", || is_paused(&node, "fast"));
     let outlives_keep_alive = |id: &'static str| {
-        node.ask(node.worker_of(id), move |shard| {
+        node.call(node.worker_of(id), move |shard| {
             let slot = shard.sessions.find(id).unwrap();
             shard.turn.now = shard.turn.now.after_secs(91);
-            shard.session_due(slot);
+            shard.handle_timeout(slot);
             shard.sessions.at(slot).is_some_and(|entry| entry.conn.is_some())
         })
     };
@@ -69,7 +69,7 @@ fn low_memory_admits_only_known_clients() {
     let node = Node::new(&[]);
     let kept = Connect { client_id: "kept", ..Connect::kept(V5) };
     drop(node.client(kept.clone()));
-    node.until("away", || node.count() == (1, 0));
+    node.wait_until("away", || node.count() == (1, 0));
     node.overload.told(80);
     for (version, answer) in [(V5, "CONNACK 0x89"), (Version::V311, "CONNACK 0x03")] {
         let mut new = node.unconnected_client(version);
@@ -80,40 +80,40 @@ fn low_memory_admits_only_known_clients() {
     node.client(kept);
     assert_eq!(node.metric(Metric::ClientsShed), 2);
     node.overload.told(69);
-    node.id("new");
+    node.connect_as("new");
 }
 
 #[test]
-fn lower_memory_drops_qos_0_for_slow_clients() {
+fn low_memory_drops_qos_0_for_slow_clients() {
     let node = Node::new(&[]);
-    let (mut publisher, mut slow) = (node.id("publisher"), node.id("slow"));
+    let (mut publisher, mut slow) = (node.connect_as("publisher"), node.connect_as("slow"));
     slow.subscribe("t", 1);
     let payload = "x".repeat(9000);
-    let queued = || node.look("slow", |entry| entry.session.depths().2).unwrap();
-    node.until("slow", || {
+    let queued = || node.with_entry("slow", |entry| entry.session.depths().2).unwrap();
+    node.wait_until("slow", || {
         publisher.send(publish(V5, Q0, 0, &payload)).until_pong();
         queued() > 0
     });
     node.overload.told(90);
-    node.until("shed", || {
+    node.wait_until("shed", || {
         publisher.send(publish(V5, Q0, 0, &payload)).until_pong();
         node.metric(Metric::DeliveryDroppedQos0) > 0
     });
     let before = queued();
     publisher.send(publish(V5, Q1, 1, "kept"));
     assert_eq!(publisher.line(), "PUBACK #1");
-    node.until("queued", || queued() == before + 1);
+    node.wait_until("queued", || queued() == before + 1);
 }
 
 #[test]
 fn exhausted_memory_pauses_publishers() {
     let node = Node::new(&[]);
-    let (mut publisher, mut listener) = (node.id("publisher"), node.id("listener"));
+    let (mut publisher, mut listener) = (node.connect_as("publisher"), node.connect_as("listener"));
     listener.subscribe("t", 0);
     node.overload.told(100);
     publisher.send(publish(V5, Q0, 0, "1"));
     assert_eq!(listener.line(), "PUBLISH t=1 q0");
-    node.until("held back", || is_paused(&node, "publisher"));
+    node.wait_until("held back", || is_paused(&node, "publisher"));
     assert_eq!((listener.until_pong().len(), is_paused(&node, "listener")), (0, false));
     publisher.send(publish(V5, Q0, 0, "2"));
     assert_eq!(listener.line(), "PUBLISH t=2 q0", "it is read again, in time");
@@ -123,7 +123,7 @@ fn exhausted_memory_pauses_publishers() {
 #[test]
 fn exhausted_memory_refuses_subscriptions() {
     let node = Node::new(&[]);
-    let mut client = node.id("client");
+    let mut client = node.connect_as("client");
     client.subscribe("old", 0);
     node.overload.told(100);
     let both = subscribe(V5, 2, 0, &[("new", 0), ("old", 1)]);
@@ -136,13 +136,13 @@ fn exhausted_memory_refuses_subscriptions() {
 }
 
 #[test]
-fn silent_connections_make_way_for_later_ones() {
+fn oldest_silent_connections_are_evicted() {
     let node = Node::new(&["mqtt.max_partial_bytes=1MiB"]);
     let mut silent: Vec<Client> = (0..400).map(|_| node.unconnected_client(V5)).collect();
     assert_eq!(silent[0].next(), None, "the first is closed");
     assert_eq!(silent[1].next(), None, "and the first of the other worker");
-    node.id("comes").until_pong();
-    node.until("all beyond the bound are closed", || node.metric(Metric::PartialDropped) >= 400 - 256);
+    node.connect_as("comes").until_pong();
+    node.wait_until("all beyond the bound are closed", || node.metric(Metric::PartialDropped) >= 400 - 256);
     let mut last = silent.pop().unwrap();
     last.send(Connect { client_id: "last", ..Connect::new(V5) }.bytes());
     assert!(last.line().starts_with("CONNACK 0x00"));

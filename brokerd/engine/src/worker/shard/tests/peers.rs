@@ -11,21 +11,21 @@ use super::*;
 
 /// A peer that gets all messages, but never answers by itself.
 #[derive(Default)]
-pub(super) struct Peer {
+pub(super) struct MockPeer {
     pub(super) is_up: AtomicBool,
     is_congested: AtomicBool,
-    pub(super) live: Mutex<Vec<Ticket>>,
-    pub(super) routed: Mutex<Vec<Ticket>>,
+    pub(super) suback_tickets: Mutex<Vec<Ticket>>,
+    pub(super) publish_tickets: Mutex<Vec<Ticket>>,
     /// Whether the link delays a message.
     is_delaying: AtomicBool,
 }
 
-impl Forward for Peer {
+impl Forward for MockPeer {
     fn route_changed(&self, _: &Arc<str>, _: bool) -> u64 {
         1
     }
     fn when_live(&self, _: u64, ticket: Ticket) -> bool {
-        self.live.lock().push(ticket);
+        self.suback_tickets.lock().push(ticket);
         false
     }
     fn up(&self) -> PeerSet {
@@ -35,7 +35,7 @@ impl Forward for Peer {
         self.up()
     }
     fn forward(&self, _: PeerSlot, batch: &mut Vec<Outbound>) {
-        self.routed.lock().extend(batch.drain(..).filter_map(|outbound| outbound.ticket));
+        self.publish_tickets.lock().extend(batch.drain(..).filter_map(|outbound| outbound.ticket));
         self.is_delaying.store(false, Ordering::Relaxed);
     }
     fn forward_soon(&self, peer: PeerSlot, batch: &mut Vec<Outbound>) {
@@ -47,58 +47,58 @@ impl Forward for Peer {
     }
 }
 
-fn beside() -> (Node, Arc<Peer>, Arc<dyn Mailboxes>) {
-    let peer = Arc::new(Peer::default());
-    let node = Node::beside(&["mqtt.receive_maximum=5"], |_| peer.clone());
+fn node_with_peer() -> (Node, Arc<MockPeer>, Arc<dyn Mailboxes>) {
+    let peer = Arc::new(MockPeer::default());
+    let node = Node::with_forward(&["mqtt.receive_maximum=5"], |_| peer.clone());
     let boxes = node.workers.mailboxes();
     (node, peer, boxes)
 }
 
-pub(super) fn settle(boxes: &Arc<dyn Mailboxes>, tickets: &Mutex<Vec<Ticket>>) {
+pub(super) fn confirm_tickets(boxes: &Arc<dyn Mailboxes>, tickets: &Mutex<Vec<Ticket>>) {
     for ticket in tickets.lock().drain(..) {
         boxes.settled(ticket.worker, vec![(ticket.token, Outcome::Done)]);
     }
 }
 
 #[test]
-fn link_delay_ends_when_the_publisher_disconnects() {
-    let (node, peer, _) = beside();
+fn disconnect_ends_link_delay() {
+    let (node, peer, _) = node_with_peer();
     peer.is_up.store(true, Ordering::Relaxed);
-    let mut client = node.id("a");
-    node.until("the link delays a message", || {
+    let mut client = node.connect_as("a");
+    node.wait_until("the link delays a message", || {
         client.send(publish(V5, Q0, 0, "x")).until_pong();
         peer.is_delaying.load(Ordering::Relaxed)
     });
     drop(client);
-    node.until("the message has left", || !peer.is_delaying.load(Ordering::Relaxed));
+    node.wait_until("the message has left", || !peer.is_delaying.load(Ordering::Relaxed));
 }
 
 #[test]
-fn a_suback_waits_for_the_peers() {
-    let (node, peer, boxes) = beside();
-    let mut client = node.id("a");
+fn suback_waits_for_peers() {
+    let (node, peer, boxes) = node_with_peer();
+    let mut client = node.connect_as("a");
     client.send(subscribe(V5, 1, 0, &[("t", 1)]));
     assert_eq!(client.until_pong(), Vec::<String>::new());
-    settle(&boxes, &peer.live);
+    confirm_tickets(&boxes, &peer.suback_tickets);
     assert_eq!(client.line(), "SUBACK #1 [01]");
 }
 
 #[test]
-fn a_suback_for_the_last_connection_does_not_come_on_this_one() {
-    let (node, peer, boxes) = beside();
+fn suback_of_previous_connection_is_dropped() {
+    let (node, peer, boxes) = node_with_peer();
     let connect = Connect { client_id: "a", ..Connect::kept(V5) };
     let mut client = node.client(connect.clone());
     client.send(subscribe(V5, 7, 0, &[("t", 0)]));
     client.until_pong();
     let mut client = node.client(connect);
-    settle(&boxes, &peer.live);
+    confirm_tickets(&boxes, &peer.suback_tickets);
     assert_eq!(client.until_pong(), Vec::<String>::new());
 }
 
 #[test]
 fn retained_follow_late_suback_after_reconnect() {
     const ONLY_IF_NEW: u8 = 0x10;
-    let (node, peer, boxes) = beside();
+    let (node, peer, boxes) = node_with_peer();
     let connect = Connect { client_id: "a", ..Connect::kept(V5) };
     let mut client = node.client(connect.clone());
     let mut retained = publish(V5, Q0, 0, "x");
@@ -108,7 +108,7 @@ fn retained_follow_late_suback_after_reconnect() {
     let mut client = node.client(connect);
     client.send(subscribe(V5, 8, 0, &[("t", ONLY_IF_NEW)])); // not a new subscription, but it has received nothing yet
     client.until_pong();
-    settle(&boxes, &peer.live);
+    confirm_tickets(&boxes, &peer.suback_tickets);
     let mut came = client.until_pong();
     came.sort();
     assert_eq!(came, ["PUBLISH t=x q0 retain", "SUBACK #8 [00]"]);
@@ -116,35 +116,35 @@ fn retained_follow_late_suback_after_reconnect() {
 
 #[test]
 fn unsuback_ends_retained_despite_late_suback() {
-    let (node, peer, boxes) = beside();
-    let mut client = node.id("a");
+    let (node, peer, boxes) = node_with_peer();
+    let mut client = node.connect_as("a");
     let mut retained = publish(V5, Q0, 0, "x");
     retained[0] |= 1;
     client.send([retained, subscribe(V5, 1, 0, &[("t", 0)]), unsubscribe(V5, 2, &["t"])].concat());
     assert_eq!(client.line(), "UNSUBACK #2 [00]");
-    settle(&boxes, &peer.live);
+    confirm_tickets(&boxes, &peer.suback_tickets);
     assert_eq!(client.until_pong(), ["SUBACK #1 [00]"]);
 }
 
 #[test]
-fn a_puback_waits_for_the_peer_and_the_order_of_the_publishes() {
-    let (node, peer, boxes) = beside();
+fn pubacks_wait_for_peer_in_order() {
+    let (node, peer, boxes) = node_with_peer();
     peer.is_up.store(true, Ordering::Relaxed);
-    let mut client = node.id("a");
+    let mut client = node.connect_as("a");
     client.send([publish(V5, Q1, 1, "x"), publish(V5, Q1, 2, "y")].concat());
     assert_eq!(client.until_pong(), Vec::<String>::new());
-    let second = peer.routed.lock().pop().unwrap();
+    let second = peer.publish_tickets.lock().pop().unwrap();
     boxes.settled(second.worker, vec![(second.token, Outcome::Done)]);
     assert_eq!(client.until_pong(), Vec::<String>::new());
-    settle(&boxes, &peer.routed);
+    confirm_tickets(&boxes, &peer.publish_tickets);
     assert_eq!(client.until_pong(), ["PUBACK #1", "PUBACK #2"]);
 }
 
 #[test]
 fn forwarded_message_is_counted_once() {
-    let (node, peer, _boxes) = beside();
+    let (node, peer, _boxes) = node_with_peer();
     peer.is_up.store(true, Ordering::Relaxed);
-    let mut client = node.id("a");
+    let mut client = node.connect_as("a");
     client.send(publish(V5, Q0, 0, "x"));
     client.until_pong();
     assert_eq!((node.metric(Metric::Floods), node.metric(Metric::MessagesForward)), (1, 0));
@@ -153,16 +153,18 @@ fn forwarded_message_is_counted_once() {
 #[test]
 fn client_is_read_again_below_receive_maximum() {
     for version in [V5, Version::V311] {
-        let (node, peer, boxes) = beside();
+        let (node, peer, boxes) = node_with_peer();
         peer.is_up.store(true, Ordering::Relaxed);
         let mut client = node.client(Connect { client_id: "a", clean: true, ..Connect::new(version) });
         for id in 1..=5 {
             client.send(publish(version, Q1, id, "x"));
         }
-        node.until("paused", || node.look("a", |entry| entry.conn.as_ref().unwrap().is_paused()) == Some(true));
+        node.wait_until("paused", || {
+            node.with_entry("a", |entry| entry.conn.as_ref().unwrap().is_paused()) == Some(true)
+        });
         client.send(pingreq());
-        node.until("routed", || peer.routed.lock().len() == 5); // the turn that pauses the client may not have ended
-        settle(&boxes, &peer.routed);
+        node.wait_until("routed", || peer.publish_tickets.lock().len() == 5); // the turn that pauses the client may not have ended
+        confirm_tickets(&boxes, &peer.publish_tickets);
         let lines: Vec<String> = (1..=6).map(|_| client.line()).collect();
         assert_eq!(lines[0], "PUBACK #1", "{lines:?}");
         assert!(lines.contains(&"PINGRESP".to_owned()), "{lines:?}");
@@ -171,19 +173,20 @@ fn client_is_read_again_below_receive_maximum() {
 
 #[test]
 fn full_peer_queue_pauses_publisher() {
-    let (node, peer, boxes) = beside();
+    let (node, peer, boxes) = node_with_peer();
     peer.is_up.store(true, Ordering::Relaxed);
     peer.is_congested.store(true, Ordering::Relaxed);
-    let mut client = node.id("a");
-    let is_paused = || node.look("a", |entry| entry.conn.as_ref().unwrap().is_paused()) == Some(true);
+    let mut client = node.connect_as("a");
+    let is_paused = || node.with_entry("a", |entry| entry.conn.as_ref().unwrap().is_paused()) == Some(true);
     client.send(publish(V5, Q1, 1, "x"));
-    node.until("paused", is_paused);
+    node.wait_until("paused", is_paused);
     client.send(pingreq());
-    settle(&boxes, &peer.routed);
+    confirm_tickets(&boxes, &peer.publish_tickets);
     assert_eq!(client.line(), "PUBACK #1");
     assert!(is_paused(), "an acknowledgement makes no room");
     let paused = |node: &Node| {
-        node.ask(0, |shard| shard.backpressure.paused()) + node.ask(1, |shard| shard.backpressure.paused())
+        node.call(0, |shard| shard.backpressure.paused_count())
+            + node.call(1, |shard| shard.backpressure.paused_count())
     };
     assert_eq!(paused(&node), 1);
     peer.is_congested.store(false, Ordering::Relaxed);
@@ -200,12 +203,12 @@ fn full_disk_of_peer_is_reported_to_publisher() {
         (V5, Q1, "PUBACK #1 0x97"),
         (V5, Qos::ExactlyOnce, "PUBREC #1 0x97"),
     ] {
-        let (node, peer, boxes) = beside();
+        let (node, peer, boxes) = node_with_peer();
         peer.is_up.store(true, Ordering::Relaxed);
         let mut client = node.client(Connect::new(version));
         client.send(publish(version, qos, 1, "x"));
         assert_eq!(client.until_pong(), Vec::<String>::new());
-        for ticket in peer.routed.lock().drain(..) {
+        for ticket in peer.publish_tickets.lock().drain(..) {
             boxes.settled(ticket.worker, vec![(ticket.token, Outcome::FullThere)]);
         }
         assert_eq!((client.line(), client.until_pong()), (answer.to_owned(), vec![]));

@@ -4,7 +4,7 @@ use super::packets::*;
 use super::*;
 
 #[test]
-fn a_packet_that_comes_byte_by_byte_is_the_same() {
+fn packets_may_arrive_byte_by_byte() {
     let node = Node::new(&[]);
     let mut client = node.unconnected_client(V5);
     let all = [
@@ -39,7 +39,7 @@ fn packets_after_connect_are_handled_in_order() {
 }
 
 #[test]
-fn violation_with_connect_follows_connack() {
+fn early_violation_is_reported_after_connack() {
     let node = Node::new(&[]);
     for id in ["hasty-0", "hasty-1", "hasty-2", "hasty-3"] {
         let mut client = node.unconnected_client(V5);
@@ -50,9 +50,9 @@ fn violation_with_connect_follows_connack() {
 }
 
 #[test]
-fn packet_above_read_buffer_is_whole() {
+fn packet_larger_than_read_buffer_arrives() {
     let node = Node::new(&[]);
-    let mut client = node.id("large");
+    let mut client = node.connect_as("large");
     client.subscribe("t", 0);
     let payload: String = ('a'..='z').cycle().take(700_000).collect();
     for _ in 0..3 {
@@ -64,22 +64,22 @@ fn packet_above_read_buffer_is_whole() {
 }
 
 #[test]
-fn a_packet_over_the_maximum_is_refused_by_its_header() {
+fn oversized_packet_is_refused_by_header() {
     let node = Node::new(&[]);
-    let mut client = node.id("too-large");
+    let mut client = node.connect_as("too-large");
     client.send([0x30, 0xFF, 0xFF, 0xFF, 0x7F]);
     assert_eq!((client.line(), client.next()), ("DISCONNECT 0x95".into(), None));
 }
 
 #[test]
-fn nothing_behind_a_disconnect_is_handled() {
+fn packets_after_disconnect_are_ignored() {
     let node = Node::new(&[]);
-    let mut watcher = node.id("watcher");
+    let mut watcher = node.connect_as("watcher");
     watcher.subscribe("t", 0);
-    let mut client = node.id("leaves");
+    let mut client = node.connect_as("leaves");
     client.send([publish(V5, Q0, 0, "before"), disconnect(0, None), publish(V5, Q0, 0, "behind")].concat());
     assert_eq!(client.next(), None);
-    node.until("gone, and its message there", || {
+    node.wait_until("gone, and its message there", || {
         node.count() == (1, 1) && node.metric(brokerd_base::metrics::Metric::MessagesSent) > 0
     });
     assert_eq!(watcher.until_pong(), ["PUBLISH t=before q0"]);
@@ -88,7 +88,7 @@ fn nothing_behind_a_disconnect_is_handled() {
 #[test]
 fn violation_closes_and_sends_will() {
     let node = Node::new(&[]);
-    let mut watcher = node.id("watcher");
+    let mut watcher = node.connect_as("watcher");
     watcher.subscribe("will", 0);
     let connect = Connect { client_id: "breaks", ..Connect::new(V5) };
     let faults = [

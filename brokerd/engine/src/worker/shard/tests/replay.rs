@@ -27,9 +27,9 @@ fn payloads(client: &mut Client) -> Vec<String> {
 }
 
 #[test]
-fn connected_subscriber_gets_a_repeated_replay_once() {
+fn repeated_replay_is_delivered_once() {
     let node = Node::new(&[]);
-    let mut display = node.id("display");
+    let mut display = node.connect_as("display");
     display.subscribe("t", 1);
     replay(&node, 1..=2);
     replay(&node, 1..=3);
@@ -37,11 +37,11 @@ fn connected_subscriber_gets_a_repeated_replay_once() {
 }
 
 #[test]
-fn imported_session_gets_only_what_its_store_lacks() {
+fn imported_session_gets_only_missing_messages() {
     let store = Arc::new(Store::embedded(store::memory(), Settings::default()).unwrap());
-    Node::keeping(store.clone()).client(persistent("display")).subscribe("t", 1);
+    Node::with_store(store.clone()).client(persistent("display")).subscribe("t", 1);
 
-    let node = Node::keeping(store.clone());
+    let node = Node::with_store(store.clone());
     let sessions = node.runtime.block_on(store.scan_sessions(None, 10, true)).unwrap().items;
     let watermark = Note::Watermark(Receiver { tenure: 1, count: 1, worker: 0 }, outbox_id(FAILED_NODE, 0, 1));
     node.runtime.block_on(node.workers.load_sessions(sessions, Arc::new(Receipts::of(&[watermark]))));

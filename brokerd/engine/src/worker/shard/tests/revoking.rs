@@ -6,14 +6,14 @@ use store::{Settings, Store};
 use super::packets::*;
 use super::*;
 
-const OPEN: &str = "allow all all #\n";
+const ALLOW_ALL: &str = "allow all all #\n";
 
-struct Rules(tempfile::TempDir);
+struct AclFile(tempfile::TempDir);
 
-impl Rules {
+impl AclFile {
     fn new() -> Self {
         let rules = Self(tempfile::tempdir().unwrap());
-        rules.write(OPEN);
+        rules.write(ALLOW_ALL);
         rules
     }
 
@@ -25,26 +25,26 @@ impl Rules {
         std::fs::write(self.path(), text).unwrap();
     }
 
-    fn key(&self) -> String {
+    fn setting(&self) -> String {
         format!("auth.acl_file={}", self.path().display())
     }
 }
 
 /// Applies new rules while twenty messages wait for an offline client, and for a client with Receive Maximum 1.
-fn revoke(rules: &Rules, store: Option<Arc<Store>>) {
-    let node = Node::with(&[&rules.key()], |_| Arc::new(Alone), here(), store);
+fn revoke(rules: &AclFile, store: Option<Arc<Store>>) {
+    let node = Node::with(&[&rules.setting()], |_| Arc::new(StandaloneForward), standalone(), store);
     let connect = |id| Connect { client_id: id, ..Connect::kept(V5) }.receive_maximum(1);
     node.client(connect("away")).subscribe("secret/#", 1).subscribe("open", 1);
-    node.until("it is away", || node.look("away", |entry| entry.conn.is_none()) == Some(true));
+    node.wait_until("it is away", || node.with_entry("away", |entry| entry.conn.is_none()) == Some(true));
     let mut slow = node.client(connect("slow"));
     slow.subscribe("secret/#", 1).subscribe("open", 1);
-    let mut publisher = node.id("publisher");
+    let mut publisher = node.connect_as("publisher");
     for (topic, payload) in [("secret/x", "s"); 20].into_iter().chain([("open", "o")]) {
         publisher.send(publish_with(V5, Q1, 1, false, topic, &[], payload));
         assert!(publisher.line().starts_with("PUBACK"));
     }
-    rules.write(&format!("deny all subscribe secret/#\n{OPEN}"));
-    let access = node.ask(0, |shard| shard.shared.access.clone());
+    rules.write(&format!("deny all subscribe secret/#\n{ALLOW_ALL}"));
+    let access = node.call(0, |shard| shard.shared.access.clone());
     access.reload().unwrap();
     let reviewed = node.runtime.block_on(node.workers.review());
     assert_eq!((reviewed.subscriptions, reviewed.sessions), (2, 0));
@@ -59,11 +59,11 @@ fn revoke(rules: &Rules, store: Option<Arc<Store>>) {
 }
 
 #[test]
-fn what_is_queued_is_not_sent_to_who_may_not_have_it_any_more() {
-    revoke(&Rules::new(), None);
+fn revocation_drops_queued_messages() {
+    revoke(&AclFile::new(), None);
 }
 
 #[test]
-fn what_is_queued_in_a_store_is_not_either() {
-    revoke(&Rules::new(), Some(Arc::new(Store::embedded(store::memory(), Settings::default()).unwrap())));
+fn revocation_drops_stored_messages() {
+    revoke(&AclFile::new(), Some(Arc::new(Store::embedded(store::memory(), Settings::default()).unwrap())));
 }

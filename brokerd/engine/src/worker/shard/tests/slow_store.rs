@@ -16,42 +16,42 @@ use super::*;
 
 /// A memory backend whose commits wait for `permits`.
 #[derive(Debug)]
-pub(super) struct Slow {
+pub(super) struct SlowBackend {
     pub(super) inner: Arc<dyn Backend>,
-    pub(super) may: Arc<Semaphore>,
+    pub(super) permits: Arc<Semaphore>,
     /// How many pages of messages may be read.
     pub(super) pages: Arc<Semaphore>,
     pub(super) link: Arc<AtomicU8>,
 }
 
-impl Slow {
+impl SlowBackend {
     pub(super) fn new(may: Arc<Semaphore>) -> Self {
         let pages = Arc::new(Semaphore::new(Semaphore::MAX_PERMITS));
-        Self { inner: store::memory(), may, pages, link: Arc::default() }
+        Self { inner: store::memory(), permits: may, pages, link: Arc::default() }
     }
 }
 
-/// The connection to the server of [`Slow`] works.
-pub(super) const WELL: u8 = 0;
+/// The connection to the server of [`SlowBackend`] works.
+pub(super) const LINK_UP: u8 = 0;
 /// Requests do not arrive.
-pub(super) const SENDS_NOTHING: u8 = 1;
+pub(super) const DROPS_REQUESTS: u8 = 1;
 /// Requests arrive, but answers do not.
-pub(super) const HEARS_NOTHING: u8 = 2;
+pub(super) const DROPS_RESPONSES: u8 = 2;
 
 #[async_trait]
-impl Backend for Slow {
+impl Backend for SlowBackend {
     fn caps(&self) -> Caps {
         self.inner.caps()
     }
     async fn apply(&self, batches: &[&[Op]], is_durable: bool) -> Result<Vec<Outcome>, StoreError> {
-        let _may = self.may.acquire().await;
+        let _may = self.permits.acquire().await;
         let link = self.link.load(Ordering::Acquire);
         let unknown = Err(StoreError::Unavailable("no answer".into()));
-        if link == SENDS_NOTHING {
+        if link == DROPS_REQUESTS {
             return unknown;
         }
         let outcomes = self.inner.apply(batches, is_durable).await;
-        if link == HEARS_NOTHING { unknown } else { outcomes }
+        if link == DROPS_RESPONSES { unknown } else { outcomes }
     }
     async fn claim(&self, claim: &Claim) -> Result<Claimed, StoreError> {
         self.inner.claim(claim).await
@@ -84,29 +84,29 @@ impl Backend for Slow {
 
 /// A node whose store can queue one batch while it commits another. Commits need permits of the returned semaphore.
 fn slow_store(max_ops: usize) -> (Node, Arc<Store>, Arc<Semaphore>) {
-    behind_with(max_ops, Commit::Group)
+    slow_store_with(max_ops, Commit::Group)
 }
 
-fn behind_with(max_ops: usize, commit: Commit) -> (Node, Arc<Store>, Arc<Semaphore>) {
+fn slow_store_with(max_ops: usize, commit: Commit) -> (Node, Arc<Store>, Arc<Semaphore>) {
     let may = Arc::new(Semaphore::new(1));
-    let backend = Arc::new(Slow::new(may.clone()));
+    let backend = Arc::new(SlowBackend::new(may.clone()));
     let store = Arc::new(Store::embedded(backend, Settings { max_ops, commit, ..Settings::default() }).unwrap());
-    (Node::keeping(store.clone()), store, may)
+    (Node::with_store(store.clone()), store, may)
 }
 
-fn kept(id: &'static str) -> Connect {
+fn persistent(id: &'static str) -> Connect {
     Connect { client_id: id, ..Connect::kept(V5) }
 }
 
 /// The number of the last batch, how many batches the store has not accepted, and the last answered one.
 fn batches(node: &Node) -> (u64, usize, u64) {
-    node.ask(0, |shard| (shard.journal.last(), shard.journal.ready.len(), shard.journal.answered))
+    node.call(0, |shard| (shard.journal.last(), shard.journal.ready.len(), shard.journal.answered))
 }
 
-fn publishes(node: &Node, publisher: &mut Client, text: &str) {
+fn publish_in_batch(node: &Node, publisher: &mut Client, text: &str) {
     let (before, ..) = batches(node);
     publisher.send(publish(V5, Q1, 1, text));
-    node.until("the publication is in a batch", || batches(node).0 > before);
+    node.wait_until("the publication is in a batch", || batches(node).0 > before);
 }
 
 #[test]
@@ -115,25 +115,25 @@ fn full_store_keeps_changes_in_order() {
     let (away, gone) = (node.id_on(0, "away"), node.id_on(0, "gone"));
     // Connect both first, because a full store refuses CONNECTs.
     let clients = [(away, "t"), (gone, "other")].map(|(id, filter)| {
-        let mut client = node.client(kept(id));
+        let mut client = node.client(persistent(id));
         client.subscribe(filter, 1);
         client
     });
     drop(clients);
-    node.until("both are away", || {
-        [away, gone].iter().all(|id| node.look(id, |entry| entry.conn.is_none()) == Some(true))
+    node.wait_until("both are away", || {
+        [away, gone].iter().all(|id| node.with_entry(id, |entry| entry.conn.is_none()) == Some(true))
     });
-    let mut publishers: Vec<Client> = (0..3).map(|n| node.id(node.id_on(0, ["p", "q", "r"][n]))).collect();
-    node.until("all that was begun is kept", || batches(&node) == (batches(&node).0, 0, batches(&node).0));
+    let mut publishers: Vec<Client> = (0..3).map(|n| node.connect_as(node.id_on(0, ["p", "q", "r"][n]))).collect();
+    node.wait_until("all that was begun is kept", || batches(&node) == (batches(&node).0, 0, batches(&node).0));
     let (begun, ..) = batches(&node);
 
     let held = node.runtime.block_on(may.acquire()).unwrap();
     for (n, publisher) in publishers.iter_mut().enumerate() {
-        publishes(&node, publisher, ["first", "second", "third"][n]);
+        publish_in_batch(&node, publisher, ["first", "second", "third"][n]);
     }
     let mut anew = node.unconnected_client(V5);
-    anew.send(Connect { clean: true, properties: Vec::new(), ..kept(gone) }.bytes());
-    node.until("its end is in a batch", || batches(&node).0 >= begun + 4);
+    anew.send(Connect { clean: true, properties: Vec::new(), ..persistent(gone) }.bytes());
+    node.wait_until("its end is in a batch", || batches(&node).0 >= begun + 4);
     let (_, waiting, answered) = batches(&node);
     assert!(waiting >= 2, "{waiting}: one is at the store, one in its queue");
     assert_eq!(answered, begun, "what was refused is not answered before what was taken");
@@ -144,7 +144,7 @@ fn full_store_keeps_changes_in_order() {
         assert_eq!(publisher.line(), "PUBACK #1");
     }
     assert_eq!(anew.line(), "CONNACK 0x00");
-    node.until("all is kept", || batches(&node) == (batches(&node).0, 0, batches(&node).0));
+    node.wait_until("all is kept", || batches(&node) == (batches(&node).0, 0, batches(&node).0));
     node.runtime.block_on(async {
         store.flush().await.unwrap();
         let sessions = store.scan_sessions(None, 10, true).await.unwrap().items;
@@ -159,24 +159,24 @@ fn full_store_keeps_changes_in_order() {
 #[test]
 fn full_store_pauses_subscribing_client() {
     let (node, store, may) = slow_store(1);
-    let mut client = node.client(kept(node.id_on(0, "client")));
-    node.until("all that was begun is kept", || batches(&node) == (batches(&node).0, 0, batches(&node).0));
+    let mut client = node.client(persistent(node.id_on(0, "client")));
+    node.wait_until("all that was begun is kept", || batches(&node) == (batches(&node).0, 0, batches(&node).0));
     let held = node.runtime.block_on(may.acquire()).unwrap();
     // If the store took its first batch later, its queue would have capacity again.
     let (begun, ..) = batches(&node);
     client.send(subscribe(V5, 1, 0, &[("t", 1)]));
-    node.until("the store is busy", || batches(&node).0 > begun && store.stats().queued_ops == 0);
+    node.wait_until("the store is busy", || batches(&node).0 > begun && store.stats().queued_ops == 0);
     // Do not wait for answers: each SUBSCRIBE is a change for the store.
     let mut asked = 1;
-    let is_paused = || node.ask(0, |shard| shard.backpressure.paused() > 0);
-    node.until("it is not read", || {
+    let is_paused = || node.call(0, |shard| shard.backpressure.paused_count() > 0);
+    node.wait_until("it is not read", || {
         if !is_paused() {
             asked += 1;
             client.send(subscribe(V5, asked, 0, &[("t", 1)]));
         }
         is_paused()
     });
-    let settle = || (0..50).for_each(|_| node.ask(0, |_| ())); // finish the current turns
+    let settle = || (0..50).for_each(|_| node.call(0, |_| ())); // finish the current turns
     settle();
     let (_, waiting, _) = batches(&node);
     for id in asked + 1..=asked + 100 {
@@ -193,23 +193,24 @@ fn full_store_pauses_subscribing_client() {
 }
 
 #[test]
-fn unstored_answers_pause_the_client() {
+fn held_responses_pause_the_client() {
     const PINGS: usize = 100_000;
     let may = Arc::new(Semaphore::new(1));
-    let store = Store::embedded(Arc::new(Slow::new(may.clone())), Settings::default()).unwrap();
-    let node = Node::with(&["mqtt.write_buffer=1KiB"], |_| Arc::new(Alone), here(), Some(Arc::new(store)));
+    let store = Store::embedded(Arc::new(SlowBackend::new(may.clone())), Settings::default()).unwrap();
+    let node =
+        Node::with(&["mqtt.write_buffer=1KiB"], |_| Arc::new(StandaloneForward), standalone(), Some(Arc::new(store)));
     let id = node.id_on(0, "client");
-    let mut client = node.client(Connect { keep_alive: 60, ..kept(id) });
+    let mut client = node.client(Connect { keep_alive: 60, ..persistent(id) });
     let hangs = node.runtime.block_on(may.acquire()).unwrap();
     client.send(subscribe(V5, 1, 0, &[("t", 1)])).send(pingreq().repeat(PINGS));
-    let waits = || node.look(id, |entry| entry.conn.as_ref().unwrap().wire.len()).unwrap();
-    node.until("it has much to be told", || waits() > 2048);
-    (0..100).for_each(|_| node.ask(0, |_| ())); // finish the current turns
+    let waits = || node.with_entry(id, |entry| entry.conn.as_ref().unwrap().wire.len()).unwrap();
+    node.wait_until("it has much to be told", || waits() > 2048);
+    (0..100).for_each(|_| node.call(0, |_| ())); // finish the current turns
     assert!(waits() < PINGS, "no more than one read beyond the bound: {}", waits());
-    let outlives_keep_alive = node.ask(0, |shard| {
+    let outlives_keep_alive = node.call(0, |shard| {
         let slot = shard.sessions.find(id).unwrap();
         shard.turn.now = shard.turn.now.after_secs(91);
-        shard.session_due(slot);
+        shard.handle_timeout(slot);
         shard.sessions.at(slot).unwrap().conn.is_some()
     });
     assert!(outlives_keep_alive);
@@ -227,43 +228,43 @@ fn unstored_answers_pause_the_client() {
 fn full_store_refuses_connects_that_need_it() {
     let (node, _store, may) = slow_store(1);
     let away = node.id_on(0, "away");
-    node.client(kept(away)).subscribe("t", 1);
-    node.until("all that was begun is kept", || batches(&node) == (batches(&node).0, 0, batches(&node).0));
+    node.client(persistent(away)).subscribe("t", 1);
+    node.wait_until("all that was begun is kept", || batches(&node) == (batches(&node).0, 0, batches(&node).0));
     let held = node.runtime.block_on(may.acquire()).unwrap();
     // Each publication is a separate turn, and the last one that the worker reads from its client.
-    let is_far = || node.ask(0, |shard| shard.is_far_behind());
+    let is_far = || node.call(0, |shard| shard.is_far_behind());
     while !is_far() {
-        let mut publisher = node.id(node.id_on(0, "publisher"));
-        publishes(&node, &mut publisher, "x");
+        let mut publisher = node.connect_as(node.id_on(0, "publisher"));
+        publish_in_batch(&node, &mut publisher, "x");
     }
     let mut late = node.unconnected_client(V5);
-    late.send(kept(away).bytes());
+    late.send(persistent(away).bytes());
     let line = late.line();
     assert!(line.starts_with("CONNACK 0x88"), "{line}");
-    node.id(node.id_on(0, "transient"));
+    node.connect_as(node.id_on(0, "transient"));
     drop(held);
-    node.until("all is kept", || batches(&node) == (batches(&node).0, 0, batches(&node).0));
-    assert!(node.client(kept(away)).line().starts_with("PUBLISH"), "and it gets what waited");
+    node.wait_until("all is kept", || batches(&node) == (batches(&node).0, 0, batches(&node).0));
+    assert!(node.client(persistent(away)).line().starts_with("PUBLISH"), "and it gets what waited");
 }
 
 #[test]
-fn publishers_resume_when_store_has_room() {
+fn publishers_resume_when_store_catches_up() {
     for commit in [Commit::Group, Commit::Every, Commit::None] {
-        publishers_are_read_on(commit);
+        assert_publishers_resume(commit);
     }
 }
 
-fn publishers_are_read_on(commit: Commit) {
-    let (node, _store, may) = behind_with(1, commit);
+fn assert_publishers_resume(commit: Commit) {
+    let (node, _store, may) = slow_store_with(1, commit);
     let away = node.id_on(1, "away");
-    node.client(kept(away)).subscribe("t", 1);
-    let mut near = node.id(node.id_on(1, "near"));
-    let mut far = node.id(node.id_on(0, "far"));
+    node.client(persistent(away)).subscribe("t", 1);
+    let mut near = node.connect_as(node.id_on(1, "near"));
+    let mut far = node.connect_as(node.id_on(0, "far"));
     let held = node.runtime.block_on(may.acquire()).unwrap();
-    let is_paused = |worker| node.ask(worker, |shard| shard.backpressure.paused() > 0);
+    let is_paused = |worker| node.call(worker, |shard| shard.backpressure.paused_count() > 0);
     let mut publishers = [(1, &mut near, 0), (0, &mut far, 0)];
     // Each publisher is paused only after another publication.
-    node.until("both are not read", || {
+    node.wait_until("both are not read", || {
         for (worker, publisher, sent) in &mut publishers {
             if !is_paused(*worker) {
                 *sent += 1;
@@ -277,5 +278,5 @@ fn publishers_are_read_on(commit: Commit) {
         let acknowledged = (1..=sent).map(|_| publisher.line()).collect::<Vec<_>>();
         assert_eq!(acknowledged, (1..=sent).map(|id| format!("PUBACK #{id}")).collect::<Vec<_>>());
     }
-    node.until("both are read", || !is_paused(0) && !is_paused(1));
+    node.wait_until("both are read", || !is_paused(0) && !is_paused(1));
 }

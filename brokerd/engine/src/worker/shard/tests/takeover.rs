@@ -4,17 +4,17 @@ use super::packets::*;
 use super::*;
 use crate::worker::workers::Cursor;
 
-fn kept(id: &'static str) -> Connect {
+fn persistent(id: &'static str) -> Connect {
     Connect { client_id: id, ..Connect::kept(V5) }
 }
 
 #[test]
 fn takeover_closes_the_old_connection() {
     let node = Node::new(&[]);
-    let mut old = node.client(kept("a"));
+    let mut old = node.client(persistent("a"));
     old.subscribe("t", 1);
     let mut new = node.unconnected_client(V5);
-    new.send(kept("a").bytes());
+    new.send(persistent("a").bytes());
     assert_eq!((old.line(), old.next()), ("DISCONNECT 0x8e".into(), None));
     // The text of CONNACK does not show the Session Present flag, but the subscription shows that the session
     // continued.
@@ -30,56 +30,56 @@ fn session_count_stays_exact() {
     let node = Node::new(&[]);
     let mut clients = Vec::new();
     for round in 0..12 {
-        let connect = Connect { clean: round % 3 == 1, ..kept("a") };
+        let connect = Connect { clean: round % 3 == 1, ..persistent("a") };
         let connect = if round % 4 == 3 { Connect { properties: Vec::new(), ..connect } } else { connect };
         clients.push(node.client(connect));
         assert_eq!(node.count(), (1, 1), "round {round}");
     }
     clients.clear();
-    node.until("gone: the last had expiry 0", || node.count() == (0, 0));
-    drop(node.client(kept("a")));
-    node.until("away", || node.count() == (1, 0));
-    let back = node.client(kept("a"));
+    node.wait_until("gone: the last had expiry 0", || node.count() == (0, 0));
+    drop(node.client(persistent("a")));
+    node.wait_until("away", || node.count() == (1, 0));
+    let back = node.client(persistent("a"));
     assert_eq!(node.count(), (1, 1));
     drop(back);
-    node.until("away again", || node.count() == (1, 0));
-    let _clean = node.client(Connect { clean: true, ..kept("a") });
+    node.wait_until("away again", || node.count() == (1, 0));
+    let _clean = node.client(Connect { clean: true, ..persistent("a") });
     assert_eq!(node.count(), (1, 1));
     assert!(node.runtime.block_on(node.workers.kick("a")));
     assert_eq!(node.count(), (0, 0));
 }
 
 #[test]
-fn a_takeover_keeps_the_session_also_where_no_more_may_be_kept() {
+fn takeover_ignores_offline_session_limit() {
     let node = Node::new(&["persistence.max_offline_sessions=0"]);
-    let mut old = node.client(kept("a"));
+    let mut old = node.client(persistent("a"));
     old.subscribe("t", 0);
-    let mut new = node.client(kept("a"));
+    let mut new = node.client(persistent("a"));
     new.send(publish(V5, Q0, 0, "x"));
     assert_eq!(new.line(), "PUBLISH t=x q0");
     drop(new);
-    node.until("ended", || node.count() == (0, 0));
+    node.wait_until("ended", || node.count() == (0, 0));
 }
 
 #[test]
 fn offline_sessions_are_limited_per_node() {
     let node = Node::new(&["persistence.max_offline_sessions=1"]);
-    let clients = [0, 1].map(|worker| node.client(kept(node.id_on(worker, "away"))));
+    let clients = [0, 1].map(|worker| node.client(persistent(node.id_on(worker, "away"))));
     drop(clients);
-    node.until("one is kept", || node.count() == (1, 0));
-    let id = node.id_on(u16::from(node.ask(0, |shard| shard.sessions.len() == 0)), "away");
-    drop(node.client(kept(id)));
-    node.until("it is kept again", || node.count() == (1, 0));
+    node.wait_until("one is kept", || node.count() == (1, 0));
+    let id = node.id_on(u16::from(node.call(0, |shard| shard.sessions.len() == 0)), "away");
+    drop(node.client(persistent(id)));
+    node.wait_until("it is kept again", || node.count() == (1, 0));
 }
 
 #[test]
 fn takeover_sends_undelayed_will() {
     let node = Node::new(&[]);
-    let mut watcher = node.id("watcher");
+    let mut watcher = node.connect_as("watcher");
     watcher.subscribe("will", 0);
     for (delay, clean, is_sent) in [(0, false, true), (100, false, false), (100, true, true)] {
-        let _old = node.client(Connect { clean: true, ..kept("a") }.will(delay));
-        let _new = node.client(Connect { clean, ..kept("a") });
+        let _old = node.client(Connect { clean: true, ..persistent("a") }.will(delay));
+        let _new = node.client(Connect { clean, ..persistent("a") });
         let expected = if is_sent { vec!["PUBLISH will=w q0"] } else { vec![] };
         assert_eq!(watcher.until_pong(), expected, "delay {delay}, clean {clean}");
     }
@@ -88,14 +88,14 @@ fn takeover_sends_undelayed_will() {
 #[test]
 fn takeover_resends_in_flight_messages() {
     let node = Node::new(&[]);
-    let mut old = node.client(kept("a"));
+    let mut old = node.client(persistent("a"));
     old.subscribe("t", 1);
-    let mut publisher = node.id("publisher");
+    let mut publisher = node.connect_as("publisher");
     for id in 1..=3 {
         publisher.send(publish(V5, Q1, id, &format!("{id}")));
         assert_eq!(publisher.line(), format!("PUBACK #{id}"));
     }
-    let mut new = node.client(kept("a"));
+    let mut new = node.client(persistent("a"));
     let again: Vec<String> = new.until_pong();
     assert_eq!(again, ["PUBLISH t=1 q1 #1 dup", "PUBLISH t=2 q1 #2 dup", "PUBLISH t=3 q1 #3 dup"]);
 }
@@ -103,11 +103,11 @@ fn takeover_resends_in_flight_messages() {
 #[test]
 fn disconnect_counts_after_failed_write() {
     let node = Node::new(&[]);
-    let mut watcher = node.id("watcher");
+    let mut watcher = node.connect_as("watcher");
     watcher.subscribe("will", 0);
     let worker = node.worker_of("a");
     let mut client = node.unconnected_client(V5);
-    client.send(kept("a").will(0).bytes());
+    client.send(persistent("a").will(0).bytes());
     // Wait for the CONNACK without reading it, so that closing resets the connection.
     client.socket.peek(&mut [0]).unwrap();
     let (held, closed) = (Arc::new(std::sync::Barrier::new(2)), Arc::new(std::sync::Barrier::new(2)));
@@ -115,12 +115,15 @@ fn disconnect_counts_after_failed_write() {
         let (workers, held, closed) = (node.workers.clone(), held.clone(), closed.clone());
         move || {
             let runtime = tokio::runtime::Builder::new_current_thread().build().unwrap();
-            runtime.block_on(workers.ask(worker, move |shard| {
+            runtime.block_on(workers.call(worker, move |shard| {
                 held.wait();
                 closed.wait();
                 let slot = shard.sessions.find("a").unwrap();
                 shard.step(slot, |_, _, _, out| out.wire.extend([0xD0, 0]));
-                assert!(!shard.write(slot), "the client is gone: a write must fail for this test to mean something");
+                assert!(
+                    !shard.write_conn(slot),
+                    "the client is gone: a write must fail for this test to mean something"
+                );
             }));
         }
     });
@@ -129,16 +132,16 @@ fn disconnect_counts_after_failed_write() {
     drop(client);
     closed.wait();
     waits.join().unwrap();
-    node.until("away", || node.look("a", |entry| entry.conn.is_none()) == Some(true));
+    node.wait_until("away", || node.with_entry("a", |entry| entry.conn.is_none()) == Some(true));
     assert_eq!(watcher.until_pong(), Vec::<String>::new(), "[MQTT-3.14.4-3]");
 }
 
 #[test]
-fn unservable_connect_takes_over_nobody() {
+fn oversized_connack_prevents_takeover() {
     let node = Node::new(&[]);
-    let mut old = node.client(kept("a"));
+    let mut old = node.client(persistent("a"));
     let mut new = node.unconnected_client(V5);
-    new.send(kept("a").maximum_packet_size(5).bytes());
+    new.send(persistent("a").maximum_packet_size(5).bytes());
     assert_eq!(new.next(), None);
     assert_eq!(old.until_pong(), Vec::<String>::new());
 }
@@ -146,11 +149,11 @@ fn unservable_connect_takes_over_nobody() {
 #[test]
 fn kick_ends_session_with_reason() {
     let node = Node::new(&[]);
-    let mut client = node.client(kept("a"));
+    let mut client = node.client(persistent("a"));
     assert!(node.runtime.block_on(node.workers.kick("a")));
     assert_eq!((client.line(), client.next()), ("DISCONNECT 0x98".into(), None));
-    drop(node.client(kept("a")));
-    node.until("away", || node.count() == (1, 0));
+    drop(node.client(persistent("a")));
+    node.wait_until("away", || node.count() == (1, 0));
     assert!(node.runtime.block_on(node.workers.kick("a")));
     assert!(!node.runtime.block_on(node.workers.kick("a")));
     assert_eq!(node.count(), (0, 0));
@@ -161,7 +164,7 @@ fn client_and_subscription_pages_are_complete() {
     let node = Node::new(&[]);
     let clients: Vec<Client> = (0..60)
         .map(|number| {
-            let mut client = node.id(Box::leak(format!("client-{number}").into_boxed_str()));
+            let mut client = node.connect_as(Box::leak(format!("client-{number}").into_boxed_str()));
             client.subscribe("a", 0).subscribe(&format!("b/{number}"), 1);
             client
         })

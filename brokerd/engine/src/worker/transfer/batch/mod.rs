@@ -1,7 +1,7 @@
 //! Moves offline sessions to another node in batches. `docs/contributing/sessions.md` has the steps.
 
-pub(crate) mod give;
-pub(crate) mod take;
+pub(crate) mod source;
+pub(crate) mod target;
 
 use std::sync::Arc;
 
@@ -16,9 +16,9 @@ use crate::worker::shard::Shard;
 use crate::worker::workers::Workers;
 
 /// How many workers process their parts of a batch at a time. Each has open requests, and a link limits these.
-const AT_A_TIME: usize = 4;
+const MAX_CONCURRENT_WORKERS: usize = 4;
 
-pub(crate) fn owned(entry: &Entry) -> Owned {
+pub(crate) fn to_owned_id(entry: &Entry) -> Owned {
     Owned {
         client_id: entry.session.client_id().clone(),
         epoch: entry.epoch,
@@ -27,7 +27,7 @@ pub(crate) fn owned(entry: &Entry) -> Owned {
 }
 
 /// Runs a task for the part of each worker, and returns the results in the order of `items`. A task outlives its caller.
-async fn in_parts<I: Send + 'static, T: Clone + Send + 'static>(
+async fn run_per_worker<I: Send + 'static, T: Clone + Send + 'static>(
     workers: &Workers,
     items: Vec<I>,
     client_id: fn(&I) -> &str,
@@ -41,11 +41,11 @@ async fn in_parts<I: Send + 'static, T: Clone + Send + 'static>(
     }
     let mut running = std::collections::VecDeque::new();
     loop {
-        while running.len() < AT_A_TIME
+        while running.len() < MAX_CONCURRENT_WORKERS
             && let Some((worker, (places, part))) = parts.pop_first()
         {
             let (answer_tx, answer_rx) = oneshot::channel();
-            workers.boxes.of(worker).start(task(part, answer_tx));
+            workers.mailboxes.get(worker).spawn(task(part, answer_tx));
             running.push_back((places, answer_rx));
         }
         let Some((places, answer_rx)) = running.pop_front() else { return results };
@@ -57,7 +57,7 @@ async fn in_parts<I: Send + 'static, T: Clone + Send + 'static>(
 
 impl Sessions for Workers {
     fn take(&self, from: String, sessions: Vec<Owned>) -> Boxed<'_, Vec<Moved>> {
-        Box::pin(in_parts(
+        Box::pin(run_per_worker(
             self,
             sessions,
             |one| &one.client_id,
@@ -67,12 +67,12 @@ impl Sessions for Workers {
     }
 
     fn pages(&self, fetches: Vec<Fetch>) -> Boxed<'_, Vec<Fetched>> {
-        Box::pin(in_parts(self, fetches, |one| &one.client_id, Fetched::Busy, Task::FetchBatch))
+        Box::pin(run_per_worker(self, fetches, |one| &one.client_id, Fetched::Busy, Task::FetchBatch))
     }
 
     fn delete(&self, sessions: Vec<Owned>) -> Boxed<'_, Option<Vec<Deletion>>> {
         Box::pin(async {
-            in_parts(self, sessions, |one| &one.client_id, None, Task::DeleteBatch).await.into_iter().collect()
+            run_per_worker(self, sessions, |one| &one.client_id, None, Task::DeleteBatch).await.into_iter().collect()
         })
     }
 }
@@ -81,15 +81,15 @@ impl Workers {
     /// See [`brokerd_base::registry::Owners::owned_among`].
     pub(crate) async fn find_owned(&self, mut ids: Vec<Arc<str>>) -> Vec<Owned> {
         let exclusive = |client_id: Arc<str>| {
-            self.exclusives.owned_one(&client_id).map(|(epoch, holder)| Owned { client_id, epoch, holder })
+            self.exclusives.owner(&client_id).map(|(epoch, holder)| Owned { client_id, epoch, holder })
         };
         let mut found: Vec<Owned> =
             ids.extract_if(.., |id| exclusive_filter(id).is_some()).filter_map(exclusive).collect();
         let find = |shard: &mut Shard, ids: Vec<Arc<str>>| -> Vec<Owned> {
-            ids.iter().filter_map(|id| shard.sessions().at(shard.sessions().find(id)?)).map(owned).collect()
+            ids.iter().filter_map(|id| shard.sessions().at(shard.sessions().find(id)?)).map(to_owned_id).collect()
         };
         if !ids.is_empty() {
-            found.extend(self.on_parts(ids, |id| id, find).await.into_iter().flatten());
+            found.extend(self.call_sharded(ids, |id| id, find).await.into_iter().flatten());
         }
         found
     }

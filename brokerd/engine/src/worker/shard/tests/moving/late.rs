@@ -4,16 +4,16 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use tokio::sync::{Semaphore, SemaphorePermit};
 
-use super::super::peers::{Peer, settle as answer};
-use super::super::slow_store::Slow;
+use super::super::peers::{MockPeer, confirm_tickets as answer};
+use super::super::slow_store::SlowBackend;
 use super::*;
 
-fn early_and_late() -> Part {
-    Part { queue: vec![message(1, "early")], late: vec![message(2, "late")], ..Part::default() }
+fn early_and_late() -> RemoteSession {
+    RemoteSession { queue: vec![message(1, "early")], late: vec![message(2, "late")], ..RemoteSession::default() }
 }
 
-fn from(old: Part) -> Others {
-    Others::new(Some("old"), &["old"], move |node, fetch| match node {
+fn previous_owner(old: RemoteSession) -> MockCluster {
+    MockCluster::new(Some("old"), &["old"], move |node, fetch| match node {
         "old" => old.page(fetch),
         _ => Some(Fetched::NotHere),
     })
@@ -22,28 +22,28 @@ fn from(old: Part) -> Others {
 #[test]
 fn late_messages_need_a_subscription() {
     let late = vec![message_to("u", 2, "unwanted"), message(3, "late")];
-    let others = Arc::new(from(Part { late, ..early_and_late() }));
-    assert_eq!(texts(&beside(&others, None)), ["early", "late"]);
+    let others = Arc::new(previous_owner(RemoteSession { late, ..early_and_late() }));
+    assert_eq!(texts(&node_in(&others, None)), ["early", "late"]);
 }
 
 #[test]
-fn a_busy_owner_keeps_the_late_messages() {
+fn busy_owner_keeps_late_messages() {
     let (old, was_asked) = (early_and_late(), AtomicBool::new(false));
     let answers = move |node: &str, fetch: &Fetch| match node {
         "old" if fetch.is_drained && !was_asked.swap(true, Ordering::Relaxed) => None,
         "old" => old.page(fetch),
         _ => Some(Fetched::NotHere),
     };
-    let others = Arc::new(Others::new(Some("old"), &["old"], answers));
-    let node = beside(&others, None);
+    let others = Arc::new(MockCluster::new(Some("old"), &["old"], answers));
+    let node = node_in(&others, None);
     let mut client = node.client(panel());
     assert_eq!(
-        node.ask(node.worker_of("panel"), |shard| shard.counters.get(brokerd_base::metrics::Metric::TakeoverFailed)),
+        node.call(node.worker_of("panel"), |shard| shard.counters.get(brokerd_base::metrics::Metric::TakeoverFailed)),
         0,
         "CONNACK has waited"
     );
     assert_eq!([client.line(), client.line()].map(|line| text(&line)), ["early", "late"]);
-    node.until("the old owner may delete the session", || others.count("old may delete") > 0);
+    node.wait_until("the old owner may delete the session", || others.count("old may delete") > 0);
     let log = others.log.lock().clone();
     let last = log.iter().rposition(|said| said == "old late");
     assert!(last < log.iter().position(|said| said == "old may delete"), "{log:?}");
@@ -51,21 +51,21 @@ fn a_busy_owner_keeps_the_late_messages() {
 
 /// Messages that are published before all nodes know the new route still reach the old owner.
 #[test]
-fn late_messages_are_fetched_once_all_nodes_know_the_route() {
-    let (others, peer) = (Arc::new(from(early_and_late())), Arc::new(Peer::default()));
+fn late_fetch_waits_for_routes() {
+    let (others, peer) = (Arc::new(previous_owner(early_and_late())), Arc::new(MockPeer::default()));
     let node = Node::with(&[], |_| peer.clone(), others.clone(), None);
     let mut client = node.unconnected_client(V5);
     client.send(panel().bytes());
-    node.until("the route is on its way", || !peer.live.lock().is_empty());
-    settle(&node);
+    node.wait_until("the route is on its way", || !peer.suback_tickets.lock().is_empty());
+    run_until_idle(&node);
     assert_eq!(others.count("old late"), 0);
-    answer(&node.workers.mailboxes(), &peer.live);
+    answer(&node.workers.mailboxes(), &peer.suback_tickets);
     assert_eq!(client.line(), "CONNACK 0x00");
     assert_eq!([client.line(), client.line()].map(|line| text(&line)), ["early", "late"]);
 }
 
 #[test]
-fn the_old_owner_deletes_nothing_before_it_is_stored_here() {
+fn old_owner_deletes_only_after_commit() {
     let may = Arc::new(Semaphore::new(1));
     let (old, hangs, has_hung) = (early_and_late(), may.clone(), AtomicBool::new(false));
     let answers = move |node: &str, fetch: &Fetch| {
@@ -74,21 +74,21 @@ fn the_old_owner_deletes_nothing_before_it_is_stored_here() {
         }
         if node == "old" { old.page(fetch) } else { Some(Fetched::NotHere) }
     };
-    let others = Arc::new(Others::new(Some("old"), &["old"], answers));
-    let store = Store::embedded(Arc::new(Slow::new(may.clone())), Settings::default()).unwrap();
-    let node = beside(&others, Some(Arc::new(store)));
+    let others = Arc::new(MockCluster::new(Some("old"), &["old"], answers));
+    let store = Store::embedded(Arc::new(SlowBackend::new(may.clone())), Settings::default()).unwrap();
+    let node = node_in(&others, Some(Arc::new(store)));
     let mut client = node.unconnected_client(V5);
     client.send(panel().bytes());
-    node.until("the late messages are here", || others.count("old late") > 0);
-    settle(&node);
+    node.wait_until("the late messages are here", || others.count("old late") > 0);
+    run_until_idle(&node);
     let deleted = others.count("old may delete");
     may.add_permits(1); // the end of a failed test needs the store too
     assert_eq!(deleted, 0);
-    node.until("the old owner may delete the session", || others.count("old may delete") > 0);
+    node.wait_until("the old owner may delete the session", || others.count("old may delete") > 0);
 }
 
 /// An owner that is busy until the test sets the flag.
-pub(super) fn busy(is_busy: fn(&Fetch) -> bool) -> (Arc<Others>, Arc<AtomicBool>) {
+pub(super) fn busy_owner(is_busy: fn(&Fetch) -> bool) -> (Arc<MockCluster>, Arc<AtomicBool>) {
     let goes_on = Arc::new(AtomicBool::new(false));
     let (old, may_go_on) = (early_and_late(), goes_on.clone());
     let answers = move |node: &str, fetch: &Fetch| match node {
@@ -96,33 +96,37 @@ pub(super) fn busy(is_busy: fn(&Fetch) -> bool) -> (Arc<Others>, Arc<AtomicBool>
         "old" => old.page(fetch),
         _ => Some(Fetched::NotHere),
     };
-    (Arc::new(Others::new(Some("old"), &["old"], answers)), goes_on)
+    (Arc::new(MockCluster::new(Some("old"), &["old"], answers)), goes_on)
 }
 
 #[test]
-fn a_session_that_lacks_its_late_messages_does_not_move_on() {
-    let (others, goes_on) = busy(|fetch| fetch.is_drained);
-    let node = beside(&others, None);
+fn missing_late_messages_block_next_move() {
+    let (others, goes_on) = busy_owner(|fetch| fetch.is_drained);
+    let node = node_in(&others, None);
     let mut client = node.unconnected_client(V5);
     client.send(panel().bytes());
-    node.until("only the late messages are missing", || others.count("old late") > 0);
+    node.wait_until("only the late messages are missing", || others.count("old late") > 0);
     let epoch = others.clock.above(0);
-    assert_eq!(take(&node, head(epoch)), Fetched::Busy);
-    assert!(!node.ask(node.worker_of("panel"), move |shard| shard.has_gone("panel", Epoch(epoch), &mut None)));
+    assert_eq!(fetch_page(&node, head_fetch(epoch)), Fetched::Busy);
+    assert!(!node.call(node.worker_of("panel"), move |shard| shard.try_finish_departure(
+        "panel",
+        Epoch(epoch),
+        &mut None
+    )));
     goes_on.store(true, Ordering::Relaxed);
 }
 
 /// The registrar names the old owner only to the first CONNECT.
 #[test]
-fn a_client_that_connects_twice_waits_for_its_session() {
-    let (others, goes_on) = busy(|_| true);
-    let node = beside(&others, None);
+fn second_connect_waits_for_transfer() {
+    let (others, goes_on) = busy_owner(|_| true);
+    let node = node_in(&others, None);
     let [mut first, mut second] = [(), ()].map(|()| node.unconnected_client(V5));
     first.send(panel().bytes());
-    node.until("the session is under way", || others.count("old head") > 0);
+    node.wait_until("the session is under way", || others.count("old head") > 0);
     *others.owner.lock() = None;
     second.send(panel().bytes());
-    settle(&node);
+    run_until_idle(&node);
     goes_on.store(true, Ordering::Relaxed);
     assert_eq!(second.line(), "CONNACK 0x00");
     assert_eq!([second.line(), second.line()].map(|line| text(&line)), ["early", "late"]);
@@ -130,16 +134,17 @@ fn a_client_that_connects_twice_waits_for_its_session() {
 
 /// Messages that the session received before it moved may still reach this node.
 #[test]
-fn messages_that_the_old_owner_had_do_not_come_again() {
-    let others = Arc::new(from(Part { marks: vec![message(5, "").id], ..Part::default() }));
-    let node = beside(&others, None);
+fn old_owners_messages_are_not_repeated() {
+    let others =
+        Arc::new(previous_owner(RemoteSession { watermarks: vec![message(5, "").id], ..RemoteSession::default() }));
+    let node = node_in(&others, None);
     let mut client = node.client(panel());
     for (number, text) in [(5, "known"), (6, "new")] {
-        node.ask(node.worker_of("panel"), move |shard| {
+        node.call(node.worker_of("panel"), move |shard| {
             shard.begin_turn();
             let mut matches = brokerd_base::router::Matches::default();
             shard.shared.index.matches("t", &mut matches);
-            shard.deliver_here(&message(number, text), &matches.local, None, true);
+            shard.deliver_local(&message(number, text), &matches.local, None, true);
             shard.flush();
         });
     }
@@ -147,17 +152,17 @@ fn messages_that_the_old_owner_had_do_not_come_again() {
 }
 
 #[test]
-fn an_event_does_not_follow_that_of_a_later_connection() {
-    let node = beside(&Arc::new(from(Part::default())), None);
+fn event_of_earlier_connection_is_dropped() {
+    let node = node_in(&Arc::new(previous_owner(RemoteSession::default())), None);
     let mut client = node.client(panel());
     for (epoch, number, text) in [(2, Some(1), "connected"), (1, None, "late"), (2, None, "disconnected")] {
-        node.ask(node.worker_of("panel"), move |shard| {
+        node.call(node.worker_of("panel"), move |shard| {
             shard.begin_turn();
             let (mut message, mut matches) = (message(0, text), brokerd_base::router::Matches::default());
             Arc::make_mut(&mut message).id = brokerd_base::registry::event_id("pump", Epoch(epoch), number);
             shard.shared.index.matches("t", &mut matches);
             let subscribers = matches.local[..].into();
-            shard.delivered(
+            shard.handle_deliveries(
                 vec![brokerd_base::router::Delivery { message, subscribers, shared: None, publisher: 0 }],
                 None,
                 None,

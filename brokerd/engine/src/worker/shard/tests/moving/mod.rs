@@ -14,17 +14,17 @@ use store::{Body, Entry, SessionRecord, Settings, Store};
 
 use super::*;
 
-type Answers = Box<dyn Fn(&str, &Fetch) -> Option<Fetched> + Send + Sync>;
+type FetchHandler = Box<dyn Fn(&str, &Fetch) -> Option<Fetched> + Send + Sync>;
 
-struct Others {
+struct MockCluster {
     clock: Clock,
     /// The owner that the registrar names.
     owner: Mutex<Option<&'static str>>,
     names: &'static [&'static str],
     /// The nodes to which this node has no link.
-    silent: &'static [&'static str],
+    unlinked: &'static [&'static str],
     /// What a node answers.
-    answers: Answers,
+    answers: FetchHandler,
     is_outdated: bool,
     /// Whether the registrar has granted a later claim, and could not report it.
     has_later_claim: bool,
@@ -33,7 +33,7 @@ struct Others {
     log: Mutex<Vec<String>>,
 }
 
-impl Others {
+impl MockCluster {
     fn new(
         owner: Option<&'static str>,
         names: &'static [&'static str],
@@ -43,7 +43,7 @@ impl Others {
             clock: Clock::new(0, Duration::from_secs(60)),
             owner: Mutex::new(owner),
             names,
-            silent: &[],
+            unlinked: &[],
             answers: Box::new(answers),
 
             is_outdated: false,
@@ -69,7 +69,7 @@ impl Others {
     }
 }
 
-impl Elsewhere for Others {
+impl ClusterRegistry for MockCluster {
     fn claim(&self, claim: Claim) -> Boxed<'_, Result<Grant, Refusal>> {
         let epoch = Epoch(self.clock.above(claim.known.0));
         Box::pin(std::future::ready(Ok(Grant { epoch, previous: self.owner.lock().map(str::to_owned) })))
@@ -93,7 +93,7 @@ impl Elsewhere for Others {
         Box::pin(std::future::ready(Some(Epoch(if self.has_later_claim { self.clock.above(0) } else { 0 }))))
     }
     fn hears(&self, node: &str) -> bool {
-        self.names.contains(&node) && !self.silent.contains(&node)
+        self.names.contains(&node) && !self.unlinked.contains(&node)
     }
     fn others(&self) -> Vec<String> {
         self.names.iter().map(ToString::to_string).collect()
@@ -102,15 +102,15 @@ impl Elsewhere for Others {
 
 /// The session of `panel` on another node, or what that node still has of it. It is subscribed to `t`.
 #[derive(Clone, Default)]
-struct Part {
+struct RemoteSession {
     epoch: u64,
-    marks: Vec<MessageId>,
+    watermarks: Vec<MessageId>,
     queue: Vec<SharedMessage>,
     /// Messages that come only with the request that waits for them.
     late: Vec<SharedMessage>,
 }
 
-impl Part {
+impl RemoteSession {
     /// The session's only page.
     fn page(&self, fetch: &Fetch) -> Option<Fetched> {
         if fetch.epoch.0 <= self.epoch {
@@ -121,10 +121,10 @@ impl Part {
             let mut written = Vec::new();
             store::encode_session(&subscribed(&fetch.client_id), &mut written);
             (page.record, page.epoch) = (written.into(), Epoch(self.epoch));
-            page.marks = self.marks.clone();
+            page.marks = self.watermarks.clone();
         }
         let late = if fetch.is_drained { &*self.late } else { &[] };
-        let all = self.queue.iter().chain(late).map(|message| moving(message.clone()));
+        let all = self.queue.iter().chain(late).map(|message| moving_message(message.clone()));
         page.messages = all.filter(|message| message.seq > fetch.after).collect();
         page.up_to = page.messages.last().map_or(0, |last| last.seq);
         Some(Fetched::Page(Box::new(page)))
@@ -147,7 +147,7 @@ fn entry(message: SharedMessage) -> Entry {
     Entry { qos: Q1, retain: false, subscription_ids, shared: None, expires_at: None, body }
 }
 
-fn moving(message: SharedMessage) -> MovingMessage {
+fn moving_message(message: SharedMessage) -> MovingMessage {
     let (seq, mut bytes) = (message.id.sequence, Vec::new());
     store::encode_entry(&entry(message), &mut bytes);
     MovingMessage { seq, packet_id: 0, is_released: false, entry: bytes.into(), missing: 0 }
@@ -177,8 +177,8 @@ fn subscribed(client_id: &str) -> SessionRecord {
 }
 
 /// A node whose queues hold three messages.
-fn beside(others: &Arc<Others>, store: Option<Arc<Store>>) -> Node {
-    Node::with(&["persistence.queue_depth=3"], |_| Arc::new(Alone), others.clone(), store)
+fn node_in(others: &Arc<MockCluster>, store: Option<Arc<Store>>) -> Node {
+    Node::with(&["persistence.queue_depth=3"], |_| Arc::new(StandaloneForward), others.clone(), store)
 }
 
 fn panel() -> Connect {
@@ -195,16 +195,16 @@ fn text(line: &str) -> String {
     rest.split(' ').next().unwrap_or_default().to_owned()
 }
 
-fn settle(node: &Node) {
-    (0..100).for_each(|_| node.ask(node.worker_of("panel"), |_| ()));
+fn run_until_idle(node: &Node) {
+    (0..100).for_each(|_| node.call(node.worker_of("panel"), |_| ()));
 }
 
 /// Simulates another node that fetches a page of the session.
-fn take(node: &Node, fetch: Fetch) -> Fetched {
-    node.runtime.block_on(node.workers.page_of(fetch))
+fn fetch_page(node: &Node, fetch: Fetch) -> Fetched {
+    node.runtime.block_on(node.workers.fetch_page(fetch))
 }
 
-fn head(epoch: u64) -> Fetch {
+fn head_fetch(epoch: u64) -> Fetch {
     let client_id = "panel".into();
     Fetch { client_id, epoch: Epoch(epoch), after: 0, is_head: true, is_drained: false, offset: 0 }
 }

@@ -1,0 +1,93 @@
+//! The common start and the progress of all load threads. A failed thread does not block the others.
+
+use std::sync::atomic::Ordering::{AcqRel, Acquire, Relaxed, Release};
+use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize};
+use std::sync::{Barrier, OnceLock};
+
+use super::process::{Broker, Memory, now, own_cpu};
+
+#[derive(Debug)]
+pub(crate) struct Monitor {
+    broker: Broker,
+    barrier: Barrier,
+    connected: AtomicUsize,
+    is_failed: AtomicBool,
+    start: AtomicU64,
+    at_start: OnceLock<Sample>,
+    sent: AtomicU64,
+    done: AtomicU64,
+    finished: AtomicUsize,
+}
+
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Sample {
+    pub(crate) time: u64,
+    pub(crate) cpu: Option<u64>,
+    pub(crate) memory: Option<Memory>,
+    pub(crate) own_cpu: u64,
+    pub(crate) sent: u64,
+    /// Deliveries, or acknowledgements if nobody subscribes.
+    pub(crate) done: u64,
+}
+
+impl Monitor {
+    pub(crate) fn new(broker: Broker, threads: usize) -> Self {
+        Self {
+            broker,
+            barrier: Barrier::new(threads),
+            connected: AtomicUsize::new(0),
+            is_failed: AtomicBool::new(false),
+            start: AtomicU64::new(0),
+            at_start: OnceLock::new(),
+            sent: AtomicU64::new(0),
+            done: AtomicU64::new(0),
+            finished: AtomicUsize::new(0),
+        }
+    }
+
+    pub(crate) fn add_connected(&self, count: usize) {
+        self.connected.fetch_add(count, Relaxed);
+    }
+
+    pub(crate) fn connected(&self) -> usize {
+        self.connected.load(Relaxed)
+    }
+
+    /// Waits until all threads are ready. Returns the start time, or `None` if a thread failed.
+    pub(crate) fn wait_for_start(&self, is_ok: bool) -> Option<u64> {
+        if !is_ok {
+            self.is_failed.store(true, Release);
+        }
+        if self.barrier.wait().is_leader() {
+            let sample = self.at_start.get_or_init(|| self.sample());
+            self.start.store(sample.time, Release);
+        }
+        self.barrier.wait();
+        (!self.is_failed.load(Acquire)).then(|| self.start.load(Acquire))
+    }
+
+    /// The start time and the first sample, once the threads start.
+    pub(crate) fn start(&self) -> Option<(u64, Sample)> {
+        let sample = self.at_start.get()?;
+        Some((self.start.load(Acquire), *sample)).filter(|(start, _)| *start > 0)
+    }
+
+    pub(crate) fn add_progress(&self, sent: u64, done: u64) {
+        self.sent.fetch_add(sent, Relaxed);
+        self.done.fetch_add(done, Relaxed);
+    }
+
+    pub(crate) fn finish(&self) {
+        self.finished.fetch_add(1, AcqRel);
+    }
+
+    pub(crate) fn finished(&self) -> usize {
+        self.finished.load(Acquire)
+    }
+
+    pub(crate) fn sample(&self) -> Sample {
+        let (cpu, memory) = (self.broker.cpu(), self.broker.memory());
+        let (sent, done) = (self.sent.load(Relaxed), self.done.load(Relaxed));
+        Sample { time: now(), cpu, memory, own_cpu: own_cpu(), sent, done }
+    }
+}

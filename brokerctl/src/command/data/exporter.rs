@@ -1,0 +1,233 @@
+//! Reads the stores of all nodes, one after another. Repeats this for sessions that moved meanwhile, until none can be
+//! missing.
+
+use std::collections::BTreeMap;
+use std::io::Write;
+use std::time::Duration;
+
+use proto::admin::node_answer::Answer;
+use proto::admin::node_question::Question;
+use proto::admin::{ExportQuestion, Member, Nothing, Piece, Silent};
+
+use crate::api::{Api, Scope};
+use crate::args::Global;
+use crate::failure::Failure;
+use crate::text::printable;
+
+const VERSION: u32 = 2;
+/// After the first round, reading all nodes takes milliseconds. Hardly any session moves in that time.
+const MAX_ROUNDS: usize = 100;
+/// A busy node must not fail a backup.
+const TIMEOUT: Duration = Duration::from_secs(30);
+/// The counter of sessions that moved to a node.
+const MOVED_IN_METRIC: &str = "session.followed";
+
+pub(super) struct Written {
+    pub(super) bytes: u64,
+    pub(super) nodes: Vec<String>,
+}
+
+pub(super) struct Exporter<'a> {
+    global: &'a Global,
+    skip_down: bool,
+    out: &'a mut dyn Write,
+    err: &'a mut dyn Write,
+    bytes: u64,
+    parts: u32,
+    /// By node: the position up to which it was read. Empty for nodes of earlier versions.
+    cursors: BTreeMap<String, Vec<u8>>,
+    /// The nodes read in the last round.
+    nodes: Vec<String>,
+    /// The number of parts, if only nodes of earlier versions write the archive. They need it in advance.
+    expected_parts: u32,
+}
+
+#[derive(Default)]
+struct Part {
+    cursor: Vec<u8>,
+    is_unsettled: bool,
+    lacks_data: bool,
+}
+
+impl<'a> Exporter<'a> {
+    pub(super) fn new(global: &'a Global, skip_down: bool, out: &'a mut dyn Write, err: &'a mut dyn Write) -> Self {
+        let (marks, nodes) = (BTreeMap::new(), Vec::new());
+        Self { global, skip_down, out, err, bytes: 0, parts: 0, cursors: marks, nodes, expected_parts: 0 }
+    }
+
+    pub(super) async fn run(mut self) -> Result<Written, Failure> {
+        let one = match &self.global.node {
+            Some(node) => Some(node.clone()),
+            None => self.shared_store_node().await?,
+        };
+        match one {
+            Some(node) => drop(self.read_round(&[node]).await?),
+            None => self.read_until_settled().await?,
+        }
+        self.write_identities().await?;
+        Ok(Written { bytes: self.bytes, nodes: self.cursors.into_keys().collect() })
+    }
+
+    /// The connected node, if all nodes share one store. One node then reads everything, even if others are down.
+    async fn shared_store_node(&self) -> Result<Option<String>, Failure> {
+        let mut api = Api::connect(self.global).await?;
+        let gathered = api.ask_all(Scope::Cluster, Question::Node(Nothing {})).await?;
+        let is_shared = |answer: &Answer| match answer {
+            Answer::Node(node) => node.store.as_ref().is_some_and(|store| store.is_shared),
+            _ => false,
+        };
+        if gathered.answers.is_empty() || !gathered.answers.iter().all(|(_, answer)| is_shared(answer)) {
+            return Ok(None);
+        }
+        let own = self.members().await?.into_iter().find(|member| member.is_self);
+        Ok(own.map(|member| member.name))
+    }
+
+    async fn members(&self) -> Result<Vec<Member>, Failure> {
+        match Api::connect(self.global).await?.ask_local(Question::Members(Nothing {})).await? {
+            Answer::Members(members) => Ok(members.members),
+            _ => Err(Failure::unexpected()),
+        }
+    }
+
+    /// The members to read. Fails if a member is down and may have sessions, unless `skip_down` is set.
+    async fn live_members(&mut self, is_first: bool) -> Result<Vec<String>, Failure> {
+        let is_there = |member: &Member| member.is_self || matches!(&*member.state, "up" | "leaving");
+        let (there, absent): (Vec<_>, Vec<_>) = self.members().await?.into_iter().partition(is_there);
+        let (empty, absent): (Vec<_>, Vec<_>) = absent.into_iter().partition(|member| member.is_empty);
+        for member in empty.iter().filter(|_| is_first) {
+            writeln!(
+                self.err,
+                "left out {}, which was stopped without sessions or has failed over",
+                printable(&member.name)
+            )?;
+        }
+        if !absent.is_empty() && !self.skip_down {
+            let silent = absent.into_iter().map(|member| Silent {
+                reason: format!(
+                    "it is {}: start it, or leave out its sessions with --skip-down. If it is gone for good, run \
+                     `brokerctl cluster force-leave {}`, which gives up its sessions that have no replica",
+                    member.state, member.name
+                ),
+                node: member.name,
+                refused: false,
+            });
+            return Err(Failure::Partial(silent.collect()));
+        }
+        for member in absent.iter().filter(|_| is_first) {
+            writeln!(self.err, "left out {}, which is {}", printable(&member.name), printable(&member.state))?;
+        }
+        Ok(there.into_iter().map(|member| member.name).collect())
+    }
+
+    /// Reads all nodes, then whatever moved to them meanwhile, until no session moves between two rounds.
+    async fn read_until_settled(&mut self) -> Result<(), Failure> {
+        let came = self.moved_in_counts().await?;
+        for look in 0..MAX_ROUNDS {
+            let nodes = self.live_members(look == 0).await?;
+            if self.read_round(&nodes).await? {
+                return self.check_older_nodes(&came).await;
+            }
+        }
+        Err(Failure::Failed("sessions move between nodes faster than they can be read: try again later".into()))
+    }
+
+    /// Returns whether no session can have been missed since the previous round.
+    async fn read_round(&mut self, nodes: &[String]) -> Result<bool, Failure> {
+        let mut is_settled = true;
+        nodes.clone_into(&mut self.nodes);
+        if self.expected_parts == 0 {
+            self.expected_parts = u32::try_from(nodes.len()).unwrap_or(u32::MAX);
+        }
+        for node in nodes {
+            let known = self.cursors.get(node).cloned();
+            if known.as_ref().is_some_and(Vec::is_empty) {
+                continue; // an earlier version
+            }
+            let (is_new, since) = (known.is_none(), known.unwrap_or_default());
+            let question = ExportQuestion { parts: self.expected_parts, since, ..ExportQuestion::default() };
+            let part = self.write_part(node, question, true).await?;
+            is_settled &= !is_new && !part.is_unsettled;
+            self.cursors.insert(node.clone(), part.cursor);
+        }
+        Ok(is_settled)
+    }
+
+    async fn moved_in_counts(&self) -> Result<BTreeMap<String, u64>, Failure> {
+        let gathered = Api::connect(self.global).await?.ask_all(Scope::Cluster, Question::Metrics(Nothing {})).await?;
+        let came = |answer: &Answer| match answer {
+            Answer::Numbers(numbers) => {
+                numbers.numbers.iter().find(|number| number.name == MOVED_IN_METRIC).map(|it| it.value)
+            }
+            _ => None,
+        };
+        Ok(gathered.answers.iter().filter_map(|(node, answer)| Some((node.clone(), came(answer)?))).collect())
+    }
+
+    /// Nodes of earlier versions report how many sessions moved to them, but not which.
+    async fn check_older_nodes(&self, before: &BTreeMap<String, u64>) -> Result<(), Failure> {
+        let older: Vec<_> = self.cursors.iter().filter(|(_, mark)| mark.is_empty()).map(|(node, _)| node).collect();
+        if older.is_empty() {
+            return Ok(());
+        }
+        if older.len() == self.cursors.len() && self.parts != self.expected_parts {
+            return Err(Failure::Failed("a node joined during the export: try again".into()));
+        }
+        let now = self.moved_in_counts().await?;
+        match older.into_iter().find(|node| before.get(*node) != now.get(*node)) {
+            None => Ok(()),
+            Some(node) => Err(Failure::Failed(format!(
+                "sessions moved to `{node}` during the export, and its old version does not report which: try again \
+                 when no node is draining, or update the node"
+            ))),
+        }
+    }
+
+    /// Writes the last part: the table of identities, which all nodes share.
+    async fn write_identities(&mut self) -> Result<(), Failure> {
+        let is_older = |node: &String| self.cursors.get(node).is_none_or(Vec::is_empty);
+        let mut nodes: Vec<String> = self.nodes.iter().filter(|node| !is_older(node)).cloned().collect();
+        if nodes.is_empty() {
+            let lacks = "the archive lacks users, groups, rules, bans and administrators: the nodes run an old version";
+            return Ok(writeln!(self.err, "{lacks}")?);
+        }
+        while let Some(node) = nodes.pop() {
+            let question = ExportQuestion { identities: true, ..ExportQuestion::default() };
+            if !self.write_part(&node, question, nodes.is_empty()).await?.lacks_data {
+                break;
+            }
+        }
+        Ok(())
+    }
+
+    /// Writes a node's part. If the node lacks the requested data, writes its answer only if no other node is left to
+    /// ask.
+    async fn write_part(&mut self, node: &str, question: ExportQuestion, is_last: bool) -> Result<Part, Failure> {
+        let question = ExportQuestion { part: self.parts + 1, version: VERSION, ..question };
+        // Ask each node separately. One unresponsive node fails the export, because an archive must be complete.
+        let (node, timeout) = (Some(node.to_owned()), self.global.timeout.max(TIMEOUT));
+        let mut api = Api::connect(&Global { node, timeout, ..self.global.clone() }).await?;
+        let mut answers = api.ask(Scope::Cluster, Question::Export(question), 0).await?;
+        let (mut part, before) = (Part::default(), self.bytes);
+        while let Some((_, answer)) = answers.next().await? {
+            let Some(Answer::Piece(Piece { bytes, mark, is_unsettled, is_without })) = answer.answer else {
+                return Err(Failure::unexpected());
+            };
+            part.is_unsettled |= is_unsettled;
+            part.lacks_data |= is_without;
+            if is_without && !is_last {
+                continue;
+            }
+            part.cursor.extend(mark);
+            self.out.write_all(&bytes).map_err(|error| cannot_write(&error))?;
+            self.bytes += bytes.len() as u64;
+        }
+        answers.ensure_complete()?;
+        self.parts += u32::from(self.bytes > before);
+        Ok(part)
+    }
+}
+
+fn cannot_write(error: &std::io::Error) -> Failure {
+    Failure::Failed(format!("cannot write the archive: {error}"))
+}

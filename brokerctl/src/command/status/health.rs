@@ -1,0 +1,187 @@
+//! The health of the cluster: all problems, and a row for each member. Other nodes get a short timeout, so that a
+//! hanging one does not delay the status of this node.
+
+use std::io::Write;
+use std::time::Duration;
+
+use proto::admin::node_answer::Answer;
+use proto::admin::node_question::Question;
+use proto::admin::{Member, NodeInfo, Nothing, Sight, Silent};
+use serde::Serialize;
+
+use super::problems::{Problem, problems, suggested_command};
+use crate::api::{Api, Scope};
+use crate::drain;
+use crate::failure::Failure;
+use crate::output::paragraph;
+use crate::table::{self, Layout};
+use crate::text::{printable, wrapped};
+use crate::time;
+
+const TIMEOUT: Duration = Duration::from_secs(2);
+/// Maximum number of printed problems. `alarms list` shows all.
+const MAX_SHOWN: usize = 12;
+
+#[derive(Debug, Default)]
+pub(crate) struct Health {
+    pub(crate) problems: Vec<Problem>,
+    pub(crate) nodes: Vec<NodeRow>,
+    overloaded: Option<(String, u64)>,
+}
+
+#[derive(Debug, Serialize)]
+pub(crate) struct NodeRow {
+    pub(crate) name: String,
+    /// Such as `up`, as the connected node sees it.
+    pub(crate) state: String,
+    /// `off`, or the progress of its drain. `None` if the node did not report it.
+    pub(crate) drain: Option<String>,
+    pub(crate) version: String,
+    pub(crate) uptime: Option<u64>,
+    pub(crate) clients: Option<u64>,
+    /// The backend of its sessions, and the state of that store.
+    pub(crate) store: Option<String>,
+    pub(crate) alarms: Option<usize>,
+    /// Set only if the node's sessions should have a replica, and have none.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    no_copy: Option<NoReplica>,
+}
+
+#[derive(Debug, Serialize)]
+struct NoReplica {
+    sessions: u64,
+    why: String,
+}
+
+impl Health {
+    /// Asks all nodes, or the one of `--node`. A missing answer becomes a problem in the result, because `info` has
+    /// already arrived.
+    pub(crate) async fn gather(api: &mut Api, info: &NodeInfo) -> Self {
+        api.lower_timeout(TIMEOUT);
+        let gathered = match api.ask_again(Scope::Cluster, Question::Sight(Nothing {})).await {
+            Ok(gathered) => gathered,
+            Err(why) => {
+                let silent = Silent { node: info.name.clone(), reason: why.to_string(), refused: false };
+                return Self { problems: problems(&[], &[silent], info.now), ..Self::default() };
+            }
+        };
+        let silent = gathered.silent().to_vec();
+        let sight = |(name, answer)| match answer {
+            Answer::Sight(sight) => Some((name, sight)),
+            _ => None,
+        };
+        let mut sights: Vec<(String, Sight)> = gathered.answers.into_iter().filter_map(sight).collect();
+        if sights.iter().any(|(_, sight)| sight.alarms.is_none()) {
+            fetch_legacy_alarms(api, &mut sights).await;
+        }
+        let own = sights.iter().find(|(name, _)| *name == info.name);
+        let mut members = own.map(|(_, sight)| sight.members.clone()).unwrap_or_default();
+        members.retain(|member| !api.has_target_node() || member.is_self);
+        let row = |member: Member| NodeRow::new(sights.iter().find(|(name, _)| *name == member.name), member);
+        Self {
+            problems: problems(&sights, &silent, info.now),
+            nodes: members.into_iter().map(row).collect(),
+            overloaded: crate::command::rebalance::overloaded_node(&sights),
+        }
+    }
+
+    /// The worst severity: `ok`, `warning` or `critical`.
+    pub(crate) fn severity(&self) -> &str {
+        self.problems.first().map_or("ok", |worst| &worst.severity)
+    }
+
+    pub(crate) fn render(&self, now: u64, layout: Layout, out: &mut dyn Write) -> Result<(), Failure> {
+        for trouble in self.problems.iter().take(MAX_SHOWN) {
+            writeln!(out)?;
+            let Problem { severity, name, subject, since, next, nodes, statement, fields, remedy, .. } = trouble;
+            let seen = if nodes.is_empty() { String::new() } else { format!(", on {}", nodes.join(", ")) };
+            let ago = time::span(now.saturating_sub(*since) / 1000);
+            let since = time::rfc3339(*since);
+            let space = if subject.is_empty() { "" } else { " " };
+            let line = format!("{}: {name}{space}{subject}, since {since} ({ago}){seen}", severity.to_uppercase());
+            paragraph(out, &line)?;
+            let fields = fields.iter().map(|(name, value)| format!("{name}={value}")).collect::<Vec<_>>().join(" ");
+            for part in [statement, &fields, remedy].into_iter().filter(|part| !part.is_empty()) {
+                for line in wrapped(&printable(part), 76) {
+                    writeln!(out, "  {line}")?;
+                }
+            }
+            writeln!(out, "  -> {}", printable(&suggested_command(next, nodes)))?;
+        }
+        let more = self.problems.len().saturating_sub(MAX_SHOWN);
+        match self.problems.len() {
+            0 => writeln!(out, "\nno alarms\n")?,
+            _ if more > 0 => writeln!(out, "\n{more} more: brokerctl alarms list\n")?,
+            _ => writeln!(out)?,
+        }
+        let columns = &["NODE", "STATE", "VERSION", "UPTIME", "CLIENTS", "STORE", "ALARMS"];
+        let mut table = table::Writer::new(out, columns, layout);
+        for node in &self.nodes {
+            table.push(node.cells())?;
+        }
+        table.flush()?;
+        for node in &self.nodes {
+            let Some(NoReplica { sessions, why }) = &node.no_copy else { continue };
+            let text = format!("sessions of {} without a replica: {sessions}; {why}", node.name);
+            paragraph(out, &text)?;
+        }
+        if let Some((node, sessions)) = &self.overloaded {
+            paragraph(out, &format!("{node} has {sessions} offline sessions, far more than the average"))?;
+            writeln!(out, "  -> brokerctl rebalance start")?;
+        }
+        Ok(())
+    }
+}
+
+pub(crate) const fn uptime(info: &NodeInfo) -> u64 {
+    info.now.saturating_sub(info.started_at) / 1000
+}
+
+/// Older nodes report alarms only when asked for them.
+async fn fetch_legacy_alarms(api: &mut Api, sights: &mut [(String, Sight)]) {
+    let Ok(gathered) = api.ask_again(Scope::Cluster, Question::Alarms(Nothing {})).await else { return };
+    for (node, answer) in gathered.answers {
+        let sight = sights.iter_mut().find(|(name, _)| *name == node);
+        if let (Some((_, sight)), Answer::Alarms(alarms)) = (sight, answer) {
+            sight.alarms = Some(alarms);
+        }
+    }
+}
+
+impl NodeRow {
+    fn new(sight: Option<&(String, Sight)>, member: Member) -> Self {
+        let sight = sight.map(|(_, sight)| sight);
+        let node = sight.and_then(|sight| sight.node.as_ref());
+        let store = node.and_then(|node| node.store.as_ref());
+        let sessions = sight.and_then(|sight| sight.count.as_ref()).map_or(0, |count| count.total);
+        let why = store.map(|store| store.no_copy.clone()).filter(|why| !why.is_empty());
+        Self {
+            no_copy: why.map(|why| NoReplica { sessions, why }),
+            name: member.name,
+            state: member.state,
+            version: member.version,
+            drain: sight.and_then(|sight| sight.drain.as_ref()).map(|drain| drain.state.clone()),
+            uptime: node.map(uptime),
+            clients: sight.map(drain::connected),
+            store: store.map(|store| format!("{} {}", store.backend, store.state)),
+            alarms: sight.and_then(|sight| sight.alarms.as_ref()).map(|alarms| alarms.rows.len()),
+        }
+    }
+
+    fn cells(&self) -> Vec<String> {
+        let state = match self.drain.as_deref() {
+            None | Some("off") => self.state.clone(),
+            Some(drain) => format!("{},{drain}", self.state),
+        };
+        let number = |number: Option<u64>| number.map(|number| number.to_string()).unwrap_or_default();
+        vec![
+            self.name.clone(),
+            state,
+            self.version.clone(),
+            self.uptime.map(time::span).unwrap_or_default(),
+            number(self.clients),
+            self.store.clone().unwrap_or_default(),
+            number(self.alarms.map(|alarms| alarms as u64)),
+        ]
+    }
+}

@@ -1,0 +1,30 @@
+//! The users and rules parsed from a file of another broker.
+
+use proto::admin::ImportedIdentity;
+
+#[derive(Debug, PartialEq)]
+pub(crate) struct Entry {
+    pub(crate) place: String,
+    pub(crate) row: ImportedIdentity,
+    /// In plain text until it is hashed.
+    pub(crate) password: Option<String>,
+}
+
+impl Entry {
+    pub(crate) const fn new(place: String, row: ImportedIdentity) -> Self {
+        Self { place, row, password: None }
+    }
+}
+
+#[derive(Debug, Default)]
+pub(super) struct Parsed {
+    pub(super) users: Vec<Entry>,
+    pub(super) groups: Vec<Entry>,
+    /// Rules of client ids.
+    pub(super) clients: Vec<Entry>,
+    pub(super) all_clients: Vec<Entry>,
+    /// Each starts with its location in the file.
+    pub(super) errors: Vec<String>,
+    /// Differences from the other broker.
+    pub(super) notes: Vec<String>,
+}

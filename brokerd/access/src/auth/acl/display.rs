@@ -1,0 +1,57 @@
+//! Formats a rule as a line of the ACL file.
+
+use std::fmt;
+
+use super::{Rule, Selector};
+
+impl fmt::Display for Rule {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(if self.allows { "allow " } else { "deny " })?;
+        match &self.selector {
+            Selector::All => f.write_str("all")?,
+            Selector::Client(id) => write!(f, "client {}", Word(id))?,
+            Selector::ClientContaining(set) => write!(f, "client-containing {}", Word(set))?,
+            Selector::UserContaining(set) => write!(f, "user-containing {}", Word(set))?,
+            Selector::Ip(network) => write!(f, "ip {network}")?,
+            Selector::User(name) => write!(f, "user {}", Word(name))?,
+        }
+        write!(f, " {}", self.action.keyword())?;
+        self.patterns.iter().try_for_each(|pattern| write!(f, " {}", Word(&pattern.to_string())))
+    }
+}
+
+/// Adds quotes if the parser would otherwise read the word differently.
+struct Word<'a>(&'a str);
+
+impl fmt::Display for Word<'_> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        if !self.0.is_empty() && !self.0.contains(|c: char| c.is_whitespace() || matches!(c, '"' | '\\')) {
+            return f.write_str(self.0);
+        }
+        f.write_str(&super::words::quoted(self.0))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    #![allow(clippy::unwrap_used)]
+
+    use super::super::Acl;
+
+    #[test]
+    fn rule_text_round_trips() {
+        for line in [
+            "allow all publish sensors/%u/#",
+            "deny client pump-7 all +/x #",
+            "allow ip 10.0.0.0/8 subscribe a/b c/%c/+",
+            "deny all subscribe-exactly #",
+            "deny client-containing +# subscribe-shared #",
+            "deny user-containing / all #",
+            r#"deny user "ann \"b\" \\c" publish "two words""#,
+        ] {
+            let text = |line: &str| Acl::parse(line).unwrap().rules[0].to_string();
+            assert_eq!(text(line), line);
+            assert_eq!(text(&text(line)), line);
+        }
+    }
+}

@@ -1,0 +1,33 @@
+//! Finds `deny` rules that have no effect, because an earlier rule already allows the same.
+
+use super::{Acl, Rule, Selector};
+
+/// The number of earlier rules to compare with. Broad rules usually come first.
+const MAX_CANDIDATES: usize = 64;
+
+impl Acl {
+    /// The index of an earlier rule that allows what this rule denies, for all clients that this rule applies to.
+    pub(super) fn shadowing_rule(&self, rule: &Rule) -> Option<usize> {
+        if rule.allows {
+            return None;
+        }
+        let named = match &rule.selector {
+            Selector::User(name) => self.by_user.get(name),
+            Selector::Client(id) => self.by_client.get(id),
+            Selector::Ip(network) => self.by_network.get(network),
+            Selector::All | Selector::ClientContaining(_) | Selector::UserContaining(_) => None,
+        };
+        let candidates =
+            named.into_iter().chain([&self.others]).flat_map(|list| list.rules.iter().take(MAX_CANDIDATES));
+        let mut places = candidates.filter_map(|place| usize::try_from(*place).ok());
+        places.find(|place| self.rules.get(*place).is_some_and(|earlier| earlier.shadows(rule)))
+    }
+}
+
+impl Rule {
+    fn shadows(&self, denial: &Self) -> bool {
+        let is_for_them = self.selector == Selector::All || self.selector == denial.selector;
+        let covers = || denial.patterns.iter().any(|denied| self.patterns.iter().any(|it| it.includes(denied)));
+        self.allows && is_for_them && self.action.includes(denial.action) && covers()
+    }
+}

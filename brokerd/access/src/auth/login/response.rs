@@ -1,0 +1,121 @@
+//! Interprets a backend's reply to a login request. An error means that the backend failed to answer the request.
+
+use brokerd_config::{AuthLogin, PasswordHash};
+use hyper::StatusCode;
+use store::lookup::Rows;
+
+use super::stored::StoredPassword;
+use crate::auth::Denied;
+use crate::auth::backend::{Reply, column, parse_result};
+use crate::auth::external_auth::ExternalLogin;
+use crate::auth::identify::LoginResult;
+use crate::auth::jwt::token::parse_groups;
+use crate::auth::login_acl::{self, LoginAcl};
+use crate::auth::permissions::has_result;
+
+/// The year 5138. A later `expire_at` is in milliseconds, and would never take effect.
+const MAX_EXPIRY: u64 = 100_000_000_000;
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) enum Verdict {
+    Allow(ExternalLogin),
+    Deny,
+    /// The backend accepts the client with a restriction that the node cannot enforce.
+    Unenforceable(&'static str),
+    /// The backend does not know the client.
+    Ignore,
+}
+
+impl Verdict {
+    pub(super) const fn refusal(&self) -> LoginResult {
+        match self {
+            Self::Ignore => Ok(None),
+            Self::Unenforceable(why) => Err(Denied::BadWord(why)),
+            Self::Allow(_) | Self::Deny => Err(Denied::BadUserNameOrPassword),
+        }
+    }
+}
+
+pub(super) enum LoginReply {
+    Verdict(Verdict),
+    /// The login is valid if the password matches.
+    Password(StoredPassword, ExternalLogin),
+    /// The reply is unreadable. It may be a denial, so a cached reply must not replace it.
+    Unclear(String),
+}
+
+pub(super) fn parse_reply(reply: &Reply, settings: &AuthLogin, username: Option<&str>) -> Result<LoginReply, String> {
+    let is_about_client = |status: &StatusCode| status.is_client_error() && !matches!(status.as_u16(), 408 | 429);
+    match reply {
+        Reply::Http(status, _) if settings.ignore_4xx && is_about_client(status) => {
+            Ok(LoginReply::Verdict(Verdict::Ignore))
+        }
+        Reply::Http(status, body) => match parse_http(*status, body) {
+            Err(why) if *status == StatusCode::OK && has_result(body) => Ok(LoginReply::Unclear(why)),
+            verdict => verdict.map(LoginReply::Verdict),
+        },
+        Reply::TooLarge(why) => Ok(LoginReply::Unclear(why.clone())),
+        Reply::WrongType => Ok(LoginReply::Verdict(Verdict::Ignore)),
+        Reply::Rows(rows) => Ok(parse_rows(rows, settings.password_hash, username).unwrap_or_else(LoginReply::Unclear)),
+    }
+}
+
+fn parse_http(status: StatusCode, body: &[u8]) -> Result<Verdict, String> {
+    let answer = match status {
+        StatusCode::OK => match parse_result(body)? {
+            (Some(true), answer) => answer,
+            (Some(false), _) => return Ok(Verdict::Deny),
+            (None, _) => return Ok(Verdict::Ignore),
+        },
+        StatusCode::NO_CONTENT => return Ok(Verdict::Allow(ExternalLogin::default())),
+        StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN => return Ok(Verdict::Deny),
+        StatusCode::NOT_FOUND => return Ok(Verdict::Ignore),
+        other => return Err(format!("it answered {other}")),
+    };
+    let given = |name: &str| Some(&answer[name]).filter(|value| !value.is_null());
+    let groups = given("groups")
+        .map_or(Some(Vec::new()), parse_groups)
+        .ok_or("`groups` in its answer must be a list of texts")?;
+    let until = given("expire_at")
+        .map(|at| at.as_u64().ok_or("`expire_at` in its answer must be a time in seconds"))
+        .transpose()?;
+    if until.is_some_and(|until| until > MAX_EXPIRY) {
+        return Ok(Verdict::Unenforceable(
+            "`expire_at` of its login must be in seconds since 1970, not in milliseconds",
+        ));
+    }
+    let rules = match given("acl").map(LoginAcl::parse).transpose() {
+        Ok(rules) => rules,
+        Err(why @ (login_acl::BAD_FORMAT | login_acl::BAD_RULE)) => return Err(why.into()), // a fault of the service, which needs an alarm
+        Err(why) => return Ok(Verdict::Unenforceable(why)),
+    };
+    let is_superuser = given("is_superuser").is_some_and(|it| is_true(it.to_string().trim_matches('"').as_bytes()));
+    Ok(Verdict::Allow(ExternalLogin {
+        groups,
+        expires_at: until,
+        acl: rules,
+        is_superuser,
+        ..ExternalLogin::default()
+    }))
+}
+
+fn parse_rows(rows: &Rows, format: PasswordHash, username: Option<&str>) -> Result<LoginReply, String> {
+    let Some(row) = rows.rows.first() else { return Ok(LoginReply::Verdict(Verdict::Ignore)) };
+    let get = |name: &str| column(rows, row, name);
+    let has = |name: &&str| rows.columns.iter().any(|column| column.eq_ignore_ascii_case(name));
+    let name = ["password_hash", "password"].into_iter().find(has);
+    let name = name.ok_or("its answer has no column `password_hash`: name one so, with AS")?;
+    // MySQL finds `ann` for `ANN ` too, which would then escape the rules and bans for `ann`.
+    if get("username")?.zip(username).is_some_and(|(stored, given)| stored != given.as_bytes()) {
+        return Ok(LoginReply::Verdict(Verdict::Deny));
+    }
+    let stored = StoredPassword::new(format, get(name)?.unwrap_or_default(), get("salt")?.unwrap_or_default())?;
+    let is_superuser = get("is_superuser")?.is_some_and(is_true);
+    Ok(LoginReply::Password(stored, ExternalLogin { is_superuser, ..ExternalLogin::default() }))
+}
+
+/// The last form is MySQL's BIT(1).
+fn is_true(text: &[u8]) -> bool {
+    let number = std::str::from_utf8(text).ok().and_then(|text| text.parse::<u64>().ok());
+    number.is_some_and(|number| number > 0) || matches!(text, b"true" | [1])
+}

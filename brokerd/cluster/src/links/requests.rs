@@ -1,0 +1,186 @@
+//! Open requests to one peer, at most 256. Each ends with its answer, its deadline or its link. Never retries, because
+//! the peer may have executed the request.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use parking_lot::Mutex;
+use platform::hash::HashMap;
+use proto::peer::frame::Body;
+use proto::peer::{Request, Response};
+use tokio::sync::{mpsc, oneshot};
+use tokio::time::Instant;
+
+use super::frames::MAX_BODY;
+use crate::AskError;
+use crate::log_limit::LogLimit;
+
+/// The limit for open requests to a peer, and for requests from a peer in progress here.
+pub(crate) const MAX_IN_FLIGHT: usize = 256;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Kind {
+    Admin = 1,
+    Claims = 2,
+    Retained = 3,
+    Rematch = 4,
+    Identities = 5,
+    /// Reserved: version 0.2 used the kinds 6, 7 and 8 for its replicas.
+    Copies = 6,
+    Handoff = 9,
+    PartitionLog = 10,
+}
+
+#[derive(Debug, Default)]
+pub(crate) struct PendingRequests(Mutex<State>, LogLimit);
+
+#[derive(Debug, Default)]
+struct State {
+    next: u64,
+    waiting: HashMap<u64, oneshot::Sender<Response>>,
+    link: Option<mpsc::Sender<Body>>,
+    opened_at: Option<Instant>,
+}
+
+impl State {
+    fn sent_ms(&self) -> u64 {
+        self.opened_at
+            .map_or(0, |since| u64::try_from(since.elapsed().as_millis()).unwrap_or(u64::MAX).saturating_add(1))
+    }
+}
+
+impl PendingRequests {
+    /// Registers a new control link. Requests on the previous link remain unanswered.
+    pub(crate) fn connect(&self, link: mpsc::Sender<Body>) {
+        let mut open = self.0.lock();
+        open.waiting.clear();
+        open.link = Some(link);
+        open.opened_at = Some(Instant::now());
+    }
+
+    pub(crate) fn disconnect(&self) {
+        let mut open = self.0.lock();
+        open.waiting.clear();
+        open.link = None;
+    }
+
+    /// Milliseconds since this link was opened, from which the peer computes lateness. 0 without a link.
+    pub(crate) fn sent_ms(&self) -> u64 {
+        self.0.lock().sent_ms()
+    }
+
+    pub(crate) fn try_send(&self, body: Body) -> bool {
+        self.0.lock().link.as_ref().is_some_and(|link| link.try_send(body).is_ok())
+    }
+
+    /// Whether a request or an answer is short enough to send. A peer closes both links on a frame that is too long,
+    /// and a retry would close them again.
+    pub(crate) fn fits(&self, node: &str, kind: u32, bytes: usize) -> bool {
+        let fits = bytes <= MAX_BODY;
+        if !fits && self.1.allows(Instant::now()) {
+            tracing::error!(peer = node, kind, bytes, "dropped a request or an answer that is too long for a link");
+        }
+        fits
+    }
+
+    pub(crate) async fn request(
+        &self,
+        node: &str,
+        kind: Kind,
+        body: Bytes,
+        deadline: Duration,
+    ) -> Result<Bytes, AskError> {
+        if !self.fits(node, kind as u32, body.len()) {
+            return Err(AskError::TooLong(node.to_owned()));
+        }
+        let silent = || AskError::Silent(node.to_owned());
+        let (answer_tx, answer_rx) = oneshot::channel();
+        let id = {
+            let mut open = self.0.lock();
+            let link = open.link.clone().ok_or_else(|| AskError::NotUp(node.to_owned()))?;
+            if open.waiting.len() >= MAX_IN_FLIGHT {
+                return Err(silent());
+            }
+            open.next += 1;
+            let (id, deadline_ms) = (open.next, u32::try_from(deadline.as_millis()).unwrap_or(u32::MAX));
+            let sent_ms = open.sent_ms();
+            let request = Body::Request(Request { id, kind: kind as u32, deadline_ms, body, sent_ms });
+            link.try_send(request).map_err(|_| silent())?;
+            open.waiting.insert(id, answer_tx);
+            id
+        };
+        let _forget = RequestGuard(self, id);
+        match tokio::time::timeout(deadline, answer_rx).await {
+            Ok(Ok(answer)) if !answer.refused => Ok(answer.body),
+            _ => Err(silent()),
+        }
+    }
+
+    /// Delivers a response to its request. Drops it if the caller has stopped waiting.
+    pub(crate) fn on_response(&self, response: Response) {
+        let waiting = self.0.lock().waiting.remove(&response.id);
+        if let Some(answer_tx) = waiting {
+            answer_tx.send(response).ok();
+        }
+    }
+}
+
+/// Removes a request when its wait ends, also when it is cancelled.
+struct RequestGuard<'a>(&'a PendingRequests, u64);
+
+impl Drop for RequestGuard<'_> {
+    fn drop(&mut self) {
+        self.0.0.lock().waiting.remove(&self.1);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    #![allow(clippy::unwrap_used)]
+    use super::*;
+
+    const TIMEOUT: Duration = Duration::from_secs(5);
+
+    #[tokio::test]
+    async fn request_ends_with_response_or_lost_link() {
+        let (pending_requests, (link_tx, mut link_rx)) = (PendingRequests::default(), mpsc::channel(4));
+        let none = pending_requests.request("b", Kind::Admin, Bytes::new(), TIMEOUT).await;
+        assert_eq!(none, Err(AskError::NotUp("b".to_owned())));
+        pending_requests.connect(link_tx);
+        let peer = async {
+            let Some(Body::Request(request)) = link_rx.recv().await else { panic!("no question") };
+            pending_requests.on_response(Response { id: request.id, body: request.body, refused: false });
+        };
+        let (answer, ()) = tokio::join!(pending_requests.request("b", Kind::Claims, "hi".into(), TIMEOUT), peer);
+        assert_eq!(answer, Ok("hi".into()));
+        let lost = async {
+            link_rx.recv().await.unwrap();
+            pending_requests.disconnect();
+        };
+        let (answer, ()) = tokio::join!(pending_requests.request("b", Kind::Claims, "hi".into(), TIMEOUT), lost);
+        assert_eq!(answer, Err(AskError::Silent("b".to_owned())));
+    }
+
+    #[tokio::test]
+    async fn pending_requests_are_bounded() {
+        let (pending_requests, (link_tx, _link_rx)) = (PendingRequests::default(), mpsc::channel(2 * MAX_IN_FLIGHT));
+        pending_requests.connect(link_tx);
+        let mut waiting: Vec<_> = (0..MAX_IN_FLIGHT)
+            .map(|_| Box::pin(pending_requests.request("b", Kind::Admin, Bytes::new(), TIMEOUT)))
+            .collect();
+        for ask in &mut waiting {
+            assert!(poll_once(ask.as_mut()).await.is_none());
+        }
+        assert!(pending_requests.request("b", Kind::Admin, Bytes::new(), TIMEOUT).await.is_err());
+        drop(waiting);
+        assert!(pending_requests.0.lock().waiting.is_empty());
+    }
+
+    async fn poll_once<F: Future>(mut future: std::pin::Pin<&mut F>) -> Option<F::Output> {
+        std::future::poll_fn(|cx| match future.as_mut().poll(cx) {
+            std::task::Poll::Ready(output) => std::task::Poll::Ready(Some(output)),
+            std::task::Poll::Pending => std::task::Poll::Ready(None),
+        })
+        .await
+    }
+}

@@ -1,0 +1,83 @@
+//! Decides which peers are partitioned from a node without replicas, and when it needs its partition log. No I/O.
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use brokerd_base::router::{Forward, NodeTag};
+use tokio::time::Instant;
+
+use super::core::Core;
+use super::peer::Peer;
+
+/// A move that ends this soon after a link has returned may not have waited for that peer.
+const RELINK_GRACE: Duration = Duration::from_secs(3);
+
+/// Replicas and shared stores keep the messages of moved sessions in other ways.
+const fn uses_log(core: &Core) -> bool {
+    !core.parts.sessions_move && !core.parts.has_replicas
+}
+
+/// Whether a peer without links may have messages or sessions. A refused connection alone may come from a firewall.
+pub(crate) fn is_partitioned(core: &Core, peer: &Peer) -> bool {
+    let has_ended = {
+        let status = peer.status.lock();
+        let is_missing = status.unlinked_since.is_some_and(|since| since.elapsed() < core.parts.settings.away_time);
+        if !is_missing || status.has_stopped(&peer.name) || status.is_leaving(&peer.name) {
+            return false;
+        }
+        if !status.was_synced {
+            return status.may_be_alive();
+        }
+        status.has_ended() && peer.has_hung_up.load(Ordering::Relaxed)
+    };
+    !has_ended || core.is_partitioned_from(peer)
+}
+
+/// See [`Forward::unreachable`].
+pub(crate) fn unreachable(core: &Core, version: u64) -> Vec<NodeTag> {
+    let is_unreachable = |peer: &&Arc<Peer>| {
+        let (is_linked, relinked_at) = {
+            let status = peer.status.lock();
+            (status.unlinked_since.is_none(), status.relinked_at)
+        };
+        if !is_linked {
+            return is_partitioned(core, peer);
+        }
+        relinked_at.is_some_and(|at| at.elapsed() < RELINK_GRACE)
+            || !core.barrier.lock().peer(peer.slot).has_acked(version)
+    };
+    let peers = if uses_log(core) { core.all_peers() } else { Vec::new() };
+    peers.iter().filter(is_unreachable).map(|peer| NodeTag::of_name(&peer.name)).collect()
+}
+
+/// The log needs two peers: only then can a session move without this node's knowledge.
+pub(crate) fn start_log(core: &Core) {
+    if uses_log(core) && core.peers.lock().len() > 1 {
+        core.partition_log.start(Instant::now());
+    }
+}
+
+/// A lease ends before its link times out, and sessions may move in between.
+pub(crate) fn start_log_if_flooding(core: &Core) {
+    if !core.flood().is_empty() {
+        start_log(core);
+    }
+}
+
+/// Records groups that a peer is about to lose. Their last members may have moved to a partitioned node.
+pub(crate) fn record_withdrawn<'a>(core: &Core, groups: impl Iterator<Item = &'a str>) {
+    for group in groups.filter(|text| mqtt::topic::is_shared(text) && mqtt::topic::valid_filter(text)) {
+        start_log_if_flooding(core);
+        core.partition_log.record_withdrawn(group);
+    }
+}
+
+/// Like [`record_withdrawn`], for all groups of a peer.
+pub(crate) fn record_all_withdrawn(core: &Core, peer: &Peer) {
+    if core.partition_log.is_on() {
+        core.partition_log.record_move(Instant::now());
+        let groups = peer.remote.lock().groups();
+        groups.iter().for_each(|group| core.partition_log.record_withdrawn(group));
+    }
+}

@@ -1,0 +1,53 @@
+//! Long requests and answers on a control link.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use brokerd_base::registry::Boxed;
+use bytes::Bytes;
+
+use super::super::{AskError, RequestHandler};
+use super::node::{Node, connect};
+use crate::links::frames::MAX_BODY;
+use crate::links::requests::Kind;
+
+/// The answer is this many bytes longer than the request.
+struct PaddingHandler(usize);
+
+impl RequestHandler for PaddingHandler {
+    fn answer(&self, question: Bytes) -> Boxed<'_, Bytes> {
+        Box::pin(std::future::ready(vec![0; question.len() + self.0].into()))
+    }
+}
+
+#[tokio::test]
+async fn oversized_body_is_refused_and_link_survives() {
+    let (a, b) = (Node::start("a").await, Node::start("b").await);
+    connect(&[&a, &b]).await;
+    b.core.handlers.write().admin = Some(Arc::new(PaddingHandler(1)));
+    let peer = a.peer(&b);
+    let ask = async |length: usize| {
+        let answer =
+            peer.pending_requests.request("b", Kind::Admin, vec![0; length].into(), Duration::from_secs(20)).await;
+        answer.map(|answer| answer.len())
+    };
+    assert_eq!(ask(MAX_BODY - 1).await, Ok(MAX_BODY), "the longest of both");
+    assert_eq!(ask(MAX_BODY).await, Err(AskError::Silent("b".to_owned())), "the answer is too long");
+    assert_eq!(ask(MAX_BODY + 1).await, Err(AskError::TooLong("b".to_owned())));
+    assert_eq!(ask(0).await, Ok(1));
+    assert_eq!((a.count("cluster.link.lost"), b.count("cluster.link.lost")), (0, 0));
+}
+
+#[tokio::test]
+async fn requests_after_a_large_request_are_sent() {
+    let (a, b) = (Node::start("a").await, Node::start("b").await);
+    connect(&[&a, &b]).await;
+    b.core.handlers.write().admin = Some(Arc::new(PaddingHandler(1)));
+    let peer = a.peer(&b);
+    let ask = async |length: usize| {
+        let answer =
+            peer.pending_requests.request("b", Kind::Admin, vec![0; length].into(), Duration::from_secs(20)).await;
+        answer.map(|answer| answer.len() - 1)
+    };
+    assert_eq!(tokio::join!(biased; ask(1 << 20), ask(1), ask(2)), (Ok(1 << 20), Ok(1), Ok(2)));
+}

@@ -1,0 +1,343 @@
+//! Handles a new socket up to its CONNECT: decodes it, authenticates the client, and finds the session's worker. One
+//! deadline applies to all steps. Never touches a session, because the client is not authenticated yet.
+
+use std::sync::Arc;
+
+use brokerd_access::auth::{
+    Action, Authenticated, CacheView, Check, Credentials, Denied, Identity, Mechanism, Policy, Principal, Verdict,
+};
+use brokerd_base::metrics::Metric;
+use mqtt::codec::{Limits, Recipient, Violation};
+use mqtt::session::{Negotiated, Will, negotiate};
+use mqtt::{ReasonCode, codec};
+use tokio::time::{Instant, timeout_at};
+
+use crate::listener::Connected;
+use crate::transport::Transport;
+use crate::worker::connect::authenticate::AuthExchange;
+use crate::worker::connect::refuse::refuse;
+use crate::worker::connect::transport_layers::set_up_layers;
+use crate::worker::connect::{admission, attach, authenticate};
+use crate::worker::handle::Handle;
+use crate::worker::mailbox::command::Task;
+use crate::worker::mailbox::new_connections::{Accepted, AuthenticatedClient, Handover};
+use crate::worker::parts::client_log::refusal::Refusal;
+use crate::worker::parts::client_log::{ClientInfo, REFUSED, WILL_DENIED, limit_texts};
+use crate::worker::parts::intake::PreConnectMemory;
+use crate::worker::sessions::access::connection_info;
+use crate::worker::settings::rewrite::ClientNames;
+
+/// A login that takes less time is not checked for a closed socket, because no client gives up this soon.
+const SLOW_LOGIN: std::time::Duration = std::time::Duration::from_millis(100);
+const THROTTLED: &str = "too many wrong passwords: it must wait for up to 30 s";
+
+/// Reads the CONNECT, authenticates the client, and passes the connection on. An error ends only this connection.
+pub(crate) async fn handle_connection(shard: Handle, mut accepted: Accepted) {
+    drop(accepted.permit.take());
+    let cutting = accepted.connected.cutting();
+    let pre_connect_memory = PreConnectMemory::new(shard.borrow_no_clock().intake_mut());
+    shard.borrow_mut().close_oldest_partials();
+    let (sent_away, peer, listener) =
+        (pre_connect_memory.evicted(), accepted.connected.peer(), accepted.connected.through().clone());
+    let received = tokio::select! {
+        biased; // usually the CONNECT has already arrived
+        received = receive_connect(&shard, accepted, pre_connect_memory) => received,
+        () = cutting.cancelled() => return, // its listener was stopped
+        () = sent_away.notified() => {
+            let reason = "its CONNECT was incomplete when `mqtt.max_partial_bytes` was reached";
+            return shard.borrow().log().log_refusal(REFUSED, ClientInfo::from_address(&listener, peer), &reason);
+        }
+    };
+    let Some((transport, client)) = received else { return };
+    let shared = shard.borrow().shared().clone();
+    let worker = shared.mailboxes.worker_of(&client.negotiated.client_id);
+    if worker == shard.borrow().worker() {
+        attach::attach(shard, transport, client).await;
+    } else if let Ok(transport) = transport.detach() {
+        shared.mailboxes.get(worker).spawn(Task::Attach(Box::new(Handover { transport, client })));
+    }
+}
+
+async fn receive_connect(
+    shard: &Handle,
+    accepted: Accepted,
+    pre_connect_memory: PreConnectMemory,
+) -> Option<(Transport, AuthenticatedClient)> {
+    let mut connected = accepted.connected;
+    let deadline = Instant::now() + shard.borrow().shared().settings.connect_timeout;
+    let met = timeout_at(deadline, set_up_layers(shard, accepted.socket, &mut connected, pre_connect_memory)).await;
+    let met = met.unwrap_or_else(|_| Err(Some("no complete CONNECT within `mqtt.connect_timeout`".into())));
+    let (transport, mut greeting) = match met {
+        Ok(met) => met,
+        Err(why) => {
+            let caller = ClientInfo::from_address(connected.through(), connected.peer());
+            shard.borrow().log().log_refusal(REFUSED, caller, &why?);
+            return None;
+        }
+    };
+    let came = Instant::now();
+    let (mut negotiated, proof) = match parse_connect(shard, &connected, greeting.packet()) {
+        Ok(understood) => understood,
+        Err((recipient, refusal)) => {
+            let limits = limits(shard, &connected);
+            let client = codec::claimed_client_id(greeting.packet(), &limits);
+            let caller = ClientInfo { client, ..ClientInfo::from_address(connected.through(), connected.peer()) };
+            match recipient {
+                Some(recipient) => refuse(shard, transport, recipient, caller, &refusal).await,
+                None => shard.borrow().log().log_refusal(REFUSED, caller, &refusal.text),
+            }
+            return None;
+        }
+    };
+    if let Err((refusal, cause)) = admission::check_connect(shard, &connected, &negotiated) {
+        let caller = ClientInfo::new(&connected, &negotiated.client_id, negotiated.username.as_deref());
+        refuse(shard, transport, negotiated.recipient(), ClientInfo { cause: Some(&cause), ..caller }, &refusal).await;
+        return None;
+    }
+    let proven = match proof {
+        _ if connected.through().is_of_bridges() => Ok(Principal::bridge().into()),
+        LoginMethod::Credentials(mut credentials) => {
+            credentials.certificate = credentials.wants_certificate().then(|| transport.certificate()).flatten();
+            let has_backends = shard.borrow().shared().access.rules().has_login_backends();
+            credentials.connection = has_backends.then(|| connection_info(&connected, &transport, negotiated.version));
+            verify_credentials(shard, credentials, deadline).await
+        }
+        LoginMethod::Exchange(mechanism, who, data) => {
+            let limits = limits_before_connack(shard, &connected);
+            let (transport, greeting, negotiated) = (&transport, &mut greeting, &mut negotiated);
+            let connected = &connected;
+            let mut applicant = AuthExchange { transport, connected, reader: greeting, limits, negotiated, deadline };
+            applicant.run(shard, &*mechanism, who, data).await
+        }
+    };
+    let admitted = match finish_login(shard, &connected, proven, &mut negotiated) {
+        Ok(identity) => check_will(shard, (&connected, &transport), identity, &mut negotiated, deadline).await,
+        refused => refused,
+    };
+    let identity = match admitted {
+        Ok(identity) => identity,
+        Err(refusal) => {
+            let refusal = refusal?;
+            if refusal.reason == ReasonCode::BadUserNameOrPassword {
+                admission::delay_refusal(shard, came).await;
+            }
+            let pause = (refusal.reason == ReasonCode::ConnectionRateExceeded).then_some(THROTTLED);
+            let caller = ClientInfo::new(&connected, &negotiated.client_id, negotiated.username.as_deref());
+            let caller = ClientInfo { cause: refusal.cause.or(pause), ..caller };
+            refuse(shard, transport, negotiated.recipient(), caller, &refusal).await;
+            return None;
+        }
+    };
+    let mut rest = greeting.rest().to_vec();
+    let has_backends = |rules: &Policy| rules.has_login_backends() || rules.has_authorizers();
+    if came.elapsed() >= SLOW_LOGIN && has_backends(shard.borrow().policy()) && has_given_up(&transport, &mut rest) {
+        let caller = ClientInfo::new(&connected, &negotiated.client_id, negotiated.username.as_deref());
+        shard.borrow().log().log_refusal(REFUSED, caller, &"it closed the connection while it waited for its login");
+        return None;
+    }
+    Some((transport, AuthenticatedClient { negotiated, unread: rest, connected, identity }))
+}
+
+/// A client that has given up may have connected again, so its old CONNECT must not take over or clean the session. A
+/// client that has published without waiting for CONNACK has finished, and has not given up.
+fn has_given_up(transport: &Transport, rest: &mut Vec<u8>) -> bool {
+    const PUBLISH: u8 = 3;
+    if !transport.is_abandoned() {
+        return false;
+    }
+    if rest.is_empty() {
+        rest.resize(1024, 0);
+        let read = transport.try_read(rest).map_or(0, |taken| taken.bytes);
+        rest.truncate(read);
+    }
+    rest.first().is_none_or(|first| first >> 4 != PUBLISH)
+}
+
+enum LoginMethod {
+    Credentials(Credentials),
+    Exchange(Arc<dyn Mechanism>, Credentials, Option<Box<[u8]>>),
+}
+
+fn limits(shard: &Handle, connected: &Connected) -> Limits {
+    let limits = shard.borrow().shared().settings.decode;
+    let max_packet_size = connected.through().max_packet_size().unwrap_or(limits.max_packet_size);
+    Limits { max_packet_size, ..limits }
+}
+
+pub(crate) fn limits_before_connack(shard: &Handle, connected: &Connected) -> Limits {
+    let limits = limits(shard, connected);
+    let max_packet_size = limits.max_packet_size.min(shard.borrow().shared().settings.max_connect_size);
+    Limits { max_packet_size, ..limits }
+}
+
+/// Decodes the CONNECT and negotiates the connection's properties.
+///
+/// # Errors
+/// Returns the refusal and its recipient. There is no recipient if the protocol version defines no answer, or the
+/// client accepts none.
+fn parse_connect(
+    shard: &Handle,
+    connected: &Connected,
+    packet: &[u8],
+) -> Result<(Negotiated, LoginMethod), (Option<Recipient>, Refusal)> {
+    let limits = limits(shard, connected);
+    let shard = shard.borrow();
+    shard.counters().inc(Metric::ConnectReceived);
+    shard.counters().inc(Metric::PacketsReceived);
+    let mut server = shard.shared().settings.server.clone();
+    server.max_packet_size = limits.max_packet_size;
+    if connected.through().is_of_bridges() {
+        // A limit for clients must not end the queue of a bridge.
+        (server.max_session_expiry, server.max_client_id_len) = (u32::MAX, usize::from(u16::MAX));
+        server.max_inflight = u16::MAX; // the remote broker may have a high latency
+        server.receive_maximum = u16::MAX; // the remote broker decides how many QoS 2 messages wait for PUBREL
+    }
+    let mut connect = codec::decode_connect(packet, &limits).map_err(|error| {
+        shard.counters().inc(Metric::ProtocolErrors);
+        let maximum_packet_size = error.maximum_packet_size.unwrap_or(u32::MAX);
+        let to = |(version, _)| Recipient { maximum_packet_size, ..Recipient::of(version) };
+        let mut refusal = Refusal::from(error.violation);
+        let (settings, listener) = (&shard.shared().settings, connected.through());
+        if let Some(limit) = limit_texts::packet_limit(error.violation, packet, None, &limits, settings, listener) {
+            refusal.text = format!("{}: {limit}", refusal.text);
+        }
+        refusal.reason = error.answer.map_or(refusal.reason, |(_, reason)| reason);
+        (error.answer.map(to), refusal)
+    })?;
+    if connected.allows_anonymous() {
+        // Some clients always send the field. On other listeners, an empty name is a wrong name.
+        connect.username = connect.username.filter(|name| !name.is_empty());
+    }
+    shard.log().connecting(connected, &connect);
+    let who = ClientNames { client_id: connect.client_id, username: connect.username };
+    let topic = connect.will.as_ref().and_then(|will| shard.shared().rewrite.topic(will.topic, who));
+    if let (Some(will), Some(topic)) = (&mut connect.will, &topic) {
+        will.topic = topic;
+    }
+    let refused = |refusal| {
+        let maximum_packet_size = connect.maximum_packet_size.unwrap_or(u32::MAX);
+        (Some(Recipient { maximum_packet_size, ..Recipient::of(connect.version) }), refusal)
+    };
+    let sources = &connected.through().config.sources;
+    let mechanism = connect.authentication_method.map(|method| authenticate::find_mechanism(&shard, sources, method));
+    let mechanism = mechanism.transpose().map_err(refused)?;
+    let negotiated = negotiate(&connect, &server, assigned_client_id).map_err(|reason| {
+        let (text, length, most) = (reason.text(), connect.client_id.len(), server.max_client_id_len);
+        let text = match limit_texts::disabled_feature(reason, &shard.shared().settings) {
+            Some(limit) => format!("{text}: {limit}"),
+            None if length > most => {
+                format!("{text}: it has {length} bytes, and `mqtt.max_client_id_len` allows {most}")
+            }
+            None => text.to_owned(),
+        };
+        refused(Refusal { reason, text, cause: None })
+    })?;
+    if !connack_fits(&negotiated) {
+        return Err((None, Violation::AnswerTooLarge.into()));
+    }
+    let who =
+        Credentials::of_stranger(&connected.through().config, negotiated.client_id.clone(), connected.peer().ip());
+    let proof = match mechanism {
+        Some(mechanism) => LoginMethod::Exchange(mechanism, who, connect.authentication_data.map(Into::into)),
+        None => LoginMethod::Credentials(Credentials {
+            username: connect.username.map(Into::into),
+            password: connect.password.map(Into::into),
+            has_made_up_id: negotiated.is_assigned,
+            ..who
+        }),
+    };
+    Ok((negotiated, proof))
+}
+
+/// Whether CONNACK fits into the client's Maximum Packet Size [MQTT-3.1.2-24]. Checked before the client can take over
+/// a session.
+pub(crate) fn connack_fits(negotiated: &Negotiated) -> bool {
+    let connack = negotiated.connack(false);
+    codec::connack(&mut Vec::new(), negotiated.version, &connack, negotiated.maximum_packet_size)
+}
+
+async fn verify_credentials(
+    shard: &Handle,
+    credentials: Credentials,
+    deadline: Instant,
+) -> Result<Authenticated, Option<Refusal>> {
+    let access = shard.borrow().shared().access.clone();
+    let answer = timeout_at(deadline, access.identify(credentials)).await.unwrap_or(Err(Denied::Busy));
+    answer.map_err(|denied| Some(Refusal { cause: denied.cause(), ..denied.reason().into() }))
+}
+
+/// Counts the result of authentication, and builds the client's identity.
+fn finish_login(
+    shard: &Handle,
+    connected: &Connected,
+    proven: Result<Authenticated, Option<Refusal>>,
+    negotiated: &mut Negotiated,
+) -> Result<Identity, Option<Refusal>> {
+    let shard = shard.borrow();
+    shard.counters().inc(Metric::ClientAuthenticate);
+    let proven = proven.inspect_err(|refusal| {
+        shard.counters().inc(match refusal.as_ref().map(|refusal| refusal.reason) {
+            Some(ReasonCode::ServerBusy | ReasonCode::ServerUnavailable) => Metric::AuthenticationBusy,
+            Some(ReasonCode::ConnectionRateExceeded) => Metric::AuthenticationThrottled,
+            _ => Metric::AuthenticationFailure,
+        });
+    })?;
+    shard.counters().inc(Metric::AuthenticationSuccess);
+    if proven.principal == Principal::Anonymous {
+        shard.counters().inc(Metric::AuthenticationAnonymous);
+        shard.counters().inc(Metric::ClientAuthAnonymous);
+    }
+    let mut identity = Identity::proven(proven, connected.peer().ip());
+    shard.policy().add_client_rules(&negotiated.client_id, &mut identity);
+    if let Some(name) = identity.principal.name().filter(|name| negotiated.username.as_deref() != Some(*name)) {
+        negotiated.username = Some(name.into()); // a certificate or token defines the name, not the CONNECT
+    }
+    Ok(identity)
+}
+
+async fn check_will(
+    shard: &Handle,
+    (connected, transport): (&Connected, &Transport),
+    mut identity: Identity,
+    negotiated: &mut Negotiated,
+    deadline: Instant,
+) -> Result<Identity, Option<Refusal>> {
+    let connection = || connection_info(connected, transport, negotiated.version);
+    shard.borrow().policy().note_connection(&mut identity, negotiated.username.as_deref(), connection);
+    shard.borrow().policy().confirm(&mut identity); // before the query: the cache may be cleared meanwhile
+    let Some(Will { message: will, delay, .. }) = &mut negotiated.will else { return Ok(identity) };
+    // Other wills are published as soon as this node fails. Storing a login with each would cost too much memory.
+    if *delay > 0 || mqtt::topic::is_delayed(will.topic()) || will.has_publisher() {
+        identity.note_certificate(|| connected.chain(transport));
+        *will = identity.attach_login(&negotiated.client_id, will);
+    }
+    let check = Check::new(&negotiated.client_id, &identity, Action::Publish(will.topic()));
+    let (check, rules) = (Check { qos: will.qos as u8, retain: will.retain, ..check }, shard.borrow().policy().clone());
+    let mut verdict = rules.check(&check, CacheView::default());
+    if verdict == Verdict::Unknown {
+        let client = rules.credentials(negotiated.client_id.clone(), &identity, negotiated.username.as_deref());
+        shard.borrow().counters().inc(Metric::AuthorizationAsked);
+        // Boxed, because every connection has this task, and few need this part.
+        let asked = Box::pin(timeout_at(deadline, rules.ask_about(&check, client))).await;
+        verdict = asked.map_or(Verdict::Failed, |decisions| rules.check(&check, CacheView::any(&decisions)));
+    }
+    let shard = shard.borrow();
+    if verdict == Verdict::Failed {
+        shard.counters().inc(Metric::AuthorizationErrors);
+        let cause = Some("a source of permissions has not answered about its will");
+        return Err(Some(Refusal { cause, ..ReasonCode::ServerUnavailable.into() }));
+    }
+    if !shard.count_decision(verdict == Verdict::Allow) && !shard.drop_status_will(connected, negotiated) {
+        return Err(Some(Refusal { reason: ReasonCode::NotAuthorized, text: WILL_DENIED.into(), cause: None }));
+    }
+    Ok(identity)
+}
+
+/// A unique client id with 120 random bits.
+fn assigned_client_id() -> String {
+    let mut random = [0_u8; 15];
+    // Ignoring the error is safe: colliding ids only cause a takeover. Besides, TLS and gossip need randomness too, so
+    // the node cannot serve without it.
+    let _ = ring::rand::SecureRandom::fill(&ring::rand::SystemRandom::new(), &mut random);
+    random.iter().fold(String::from("auto-"), |id, byte| id + &format!("{byte:02x}"))
+}

@@ -1,0 +1,102 @@
+//! The limits for the queues of bridges, and of clients in `[[queue]]`. These queues are sized for a long outage, so no
+//! publisher waits for their clients. Also tracks their problems for alarms.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use brokerd_access::auth::Identity;
+use brokerd_config::{Config, DEFAULT_BRIDGE_QUEUE};
+use mqtt::session::{Capabilities, QueueLimits, SessionLimits, WhenFull};
+use parking_lot::Mutex;
+
+/// A flag of a [`brokerd_base::router::Subscriber`]: a bridge that needs an id and a time for each message, instead of its
+/// subscriptions. The router does not use it.
+pub(crate) const NEEDS_RECEIPT: u8 = 1 << 7;
+/// The client id of a bridge's dead-letter queue is that of its session, followed by this.
+pub const DEAD_LETTERS: &str = "/rejected";
+/// A bridge stores its notes as subscriptions that begin with this. They receive no messages.
+pub const BRIDGE_NOTES: &str = "$bridge/notes/";
+
+#[derive(Clone, Debug)]
+pub(crate) struct CustomQueues {
+    /// By client id, bridges first. The first entry is for bridges without a section, so that a forgotten section loses
+    /// no messages.
+    limits: Vec<(String, SessionLimits)>,
+    /// The number of bridges in `limits`.
+    bridges: usize,
+    pub(crate) problems: Arc<QueueProblems>,
+}
+
+/// Client ids. Some of these sessions may have ended.
+#[derive(Debug, Default)]
+pub(crate) struct QueueProblems {
+    /// Bridges without a section in the configuration.
+    pub(crate) unknown: Mutex<BTreeSet<String>>,
+    /// Queues that are full and refuse messages.
+    pub(crate) full: Mutex<BTreeSet<String>>,
+}
+
+impl CustomQueues {
+    pub(crate) fn new(config: &Config, of_clients: &SessionLimits, troubles: Arc<QueueProblems>) -> Self {
+        // Messages that were accepted before all workers and nodes know that the queue is full.
+        let under_way = config.mqtt.max_partial_bytes.saturating_add(config.node.worker_queue);
+        let limits = |bytes: usize, refuses: bool| {
+            let queue = QueueLimits {
+                depth: usize::MAX,
+                bytes,
+                flowing_bytes: if refuses { bytes.saturating_add(under_way) } else { bytes },
+                when_full: if refuses { WhenFull::Refuse } else { WhenFull::DropOldest },
+                ..of_clients.queue.clone()
+            };
+            SessionLimits { queue, ..of_clients.clone() }
+        };
+        let of_bridge = |bytes: usize, refuses: bool| {
+            let SessionLimits { queue, capabilities, .. } = limits(bytes, refuses);
+            let queue = QueueLimits { qos0: true, slow_qos0: true, ..queue };
+            let capabilities = Capabilities { subscription_ids: true, ..capabilities };
+            // Databases and HTTP servers accept any text, and a bridge to a broker reports what that broker refuses.
+            let limits = SessionLimits { queue, capabilities, forward_control_characters: true, ..of_clients.clone() };
+            SessionLimits { gets_publishers: true, max_subscriptions: 0, ..limits }
+        };
+        let events = brokerd_config::Bridge::of_events(config.mqtt.presence);
+        let bridges = config.bridges.iter().chain([&events]);
+        let bridges = bridges.map(|bridge| (bridge.session(), of_bridge(bridge.queue_bytes, bridge.refuses)));
+        let mut unknown = of_bridge(DEFAULT_BRIDGE_QUEUE, false);
+        unknown.queue.when_full = WhenFull::DropNewest; // its section may have allowed a longer queue
+        let mut all: Vec<_> = std::iter::once((String::new(), unknown)).chain(bridges).collect();
+        let bridges = all.len();
+        all.extend(config.queues.iter().map(|own| (own.client_id.clone(), limits(own.queue_bytes, own.refuses))));
+        Self { limits: all, bridges, problems: troubles }
+    }
+
+    /// The tag for [`Self::limits_at`], or 0 if this client has the default limits.
+    pub(crate) fn tag_for(&self, client_id: &str, identity: &Identity) -> u8 {
+        let (bridges, clients) = self.limits.split_at(self.bridges);
+        let place = |of: &[(String, _)]| of.iter().position(|(known, _)| known == client_id);
+        let number = if identity.principal.is_bridge() && client_id.ends_with(DEAD_LETTERS) {
+            1 // the bridge itself limits this queue
+        } else if identity.principal.is_bridge() {
+            let (place, mut unknown) = (place(bridges), self.problems.unknown.lock());
+            match place {
+                Some(_) => unknown.remove(client_id), // a reload may have added its section
+                None => unknown.insert(client_id.to_owned()),
+            };
+            1 + place.unwrap_or(0)
+        } else {
+            place(clients).map_or(0, |place| 1 + self.bridges + place)
+        };
+        u8::try_from(number).unwrap_or(0)
+    }
+
+    /// The client ids with a section or table of their own.
+    pub(crate) fn client_ids(&self) -> impl Iterator<Item = &str> {
+        self.limits.iter().skip(1).map(|(client_id, _)| client_id.as_str())
+    }
+
+    #[cold]
+    #[inline(never)]
+    pub(crate) fn limits_at(&self, number: u8) -> &SessionLimits {
+        let place = usize::from(number).saturating_sub(1);
+        &self.limits.get(place).unwrap_or(&self.limits[0]).1
+    }
+}

@@ -1,0 +1,37 @@
+//! Due messages stay in the store until all receivers have them.
+
+use brokerd_base::metrics::Metric;
+use store::{Settings, Store};
+
+use super::packets::*;
+use super::*;
+
+/// The numbers of delayed and of queued messages, after worker 1 has committed its changes.
+fn stored_counts(node: &Node, store: &Store) -> (usize, usize) {
+    node.call(1, Shard::flush);
+    node.runtime.block_on(async {
+        store.flush().await.unwrap();
+        let sessions = store.scan_sessions(None, 10, true).await.unwrap().items;
+        let queued = sessions.iter().map(|session| session.queue.len()).sum();
+        (store.scan_delayed(None, 10).await.unwrap().items.len(), queued)
+    })
+}
+
+#[test]
+fn killed_worker_leaves_due_message_stored() {
+    let store = Arc::new(Store::embedded(store::memory(), Settings::default()).unwrap());
+    let node = Node::with_store(store.clone());
+    let away = node.id_on(0, "away");
+    node.client(Connect { client_id: away, ..Connect::kept(V5) }).subscribe("t", 1);
+    node.wait_until("it is away", || node.with_entry(away, |entry| entry.conn.is_none()) == Some(true));
+    let mut publisher = node.connect_as(node.id_on(1, "publisher"));
+    let held = node.block_worker(0);
+    publisher.send(publish_with(V5, Q1, 1, false, "$delayed/0/t", &[], "x"));
+    assert!(publisher.line().starts_with("PUBACK"));
+    while node.call(1, |shard| shard.delayed.next_due().is_some()) {}
+    assert_eq!(stored_counts(&node, &store), (1, 0), "worker 0 has not read its mail");
+    assert_eq!(node.workers.delayed(), 1, "it takes room");
+    drop(held);
+    node.wait_until("it waits for its client", || stored_counts(&node, &store) == (0, 1));
+    assert_eq!((node.workers.delayed(), node.metric(Metric::StoreRefused)), (0, 0));
+}

@@ -1,0 +1,48 @@
+//! A node that returns after its failover deletes its outdated store before it joins, so that no member waits for that.
+
+use std::sync::Arc;
+
+use super::node::{Handoff, Role, State};
+use super::ports::Contact;
+use super::view::{Member, View};
+use super::wire::{Command, Status, Step};
+
+pub(super) fn reaches_all(view: &View, contacts: &[Contact]) -> bool {
+    let is_linked = |member: &Member| {
+        contacts.iter().any(|it| it.is_linked && it.name == member.name && it.generation == member.generation)
+    };
+    view.members.iter().all(is_linked)
+}
+
+/// False unless all members are linked: the cluster may need this node at once. The step Load then deletes the store.
+pub(super) fn must_clear(state: &State, contacts: &[Contact]) -> bool {
+    let (Role::Joining, false, Some(view), Some(label)) = (state.role, state.is_loaded, &state.saved.view, state.label)
+    else {
+        return false;
+    };
+    view.is_settled()
+        && view.store(label.store).is_none()
+        && Handoff::is_superseded(state, view)
+        && reaches_all(view, contacts)
+}
+
+impl Handoff {
+    /// The reports of the members that answer with this view.
+    pub(super) async fn poll_members(self: &Arc<Self>, view: &View) -> Vec<Status> {
+        let answers =
+            self.request_all(super::node::names(&view.members), Some(view), Command::Poll(Step::None), |_| false).await;
+        let statuses = answers.into_iter().filter_map(|answer| answer.status);
+        statuses.filter(|it| view.find_process(&it.name, it.generation).is_some()).collect()
+    }
+
+    pub(super) async fn clear_before_joining(self: &Arc<Self>, view: &View) -> Option<()> {
+        // A saved view may be older than the store.
+        (self.poll_members(view).await.len() == view.members.len()).then_some(())?;
+        self.clear(view)
+            .await
+            .inspect_err(|error| tracing::debug!(%error, "cannot delete the outdated sessions yet"))
+            .ok()?;
+        self.update(|state| (state.is_loaded, state.has_sessions, state.is_nudged) = (true, false, true));
+        Some(())
+    }
+}

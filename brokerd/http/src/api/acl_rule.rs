@@ -1,0 +1,112 @@
+//! Converts between EMQX's rules and lines of `auth.acl_file`.
+
+use brokerd_access::auth::{PLACEHOLDERS, quoted_word, rule_words};
+use serde::{Deserialize, Serialize};
+use serde_json::{Value, json};
+
+use crate::answer::ApiError;
+use crate::call::excerpt;
+
+#[derive(Debug, PartialEq, Eq, Deserialize, Serialize)]
+#[serde(deny_unknown_fields)]
+pub(super) struct Rule {
+    topic: String,
+    permission: String,
+    action: String,
+    /// Restricts the rule to some clients of the user, for example `ip 10.0.0.0/8`. EMQX has no such rules.
+    #[serde(skip_serializing_if = "Option::is_none", default)]
+    only: Option<String>,
+    /// EMQX's own lists contain these fields. Only the value for all messages is accepted.
+    #[serde(skip_serializing, default)]
+    qos: Value,
+    #[serde(skip_serializing, default)]
+    retain: Value,
+}
+
+fn map_placeholders(topic: &str, way: fn((&'static str, &'static str)) -> (&'static str, &'static str)) -> String {
+    let other = |level: &str| PLACEHOLDERS.into_iter().map(way).find(|(from, _)| *from == level).map(|(_, to)| to);
+    topic.split('/').map(|level| other(level).unwrap_or(level)).collect::<Vec<_>>().join("/")
+}
+
+impl Rule {
+    pub(super) fn to_line(&self) -> Result<String, ApiError> {
+        let Self { topic, permission, action, only, qos, retain } = self;
+        let wrong =
+            |why: &str| Err(ApiError::bad(format!("nothing was done: the rule for `{}`: {why}", excerpt(topic))));
+        if !matches!(permission.as_str(), "allow" | "deny") {
+            return wrong("`permission` must be `allow` or `deny`");
+        }
+        if !matches!(action.as_str(), "publish" | "subscribe" | "all") {
+            return wrong("`action` must be `publish`, `subscribe` or `all`");
+        }
+        if topic.starts_with("eq ") || topic.split('/').any(|level| matches!(level, "%c" | "%u")) {
+            return wrong("`eq` is not supported; write `${clientid}` and `${username}` for `%c` and `%u`");
+        }
+        if only.is_some() {
+            return wrong("`only` is read-only: create such a rule with `brokerctl users rules`");
+        }
+        let is_any = [Value::Null, json!([0, 1, 2])].contains(qos) && [Value::Null, json!("all")].contains(retain);
+        if !is_any {
+            return wrong("rules apply to every `qos` and `retain`: omit them, or name all values");
+        }
+        let filter = map_placeholders(topic, |(theirs, own)| (theirs, own));
+        Ok(format!("{permission} all {action} {}", quoted_word(&filter)))
+    }
+
+    /// The rules for a line, one for each filter.
+    pub(super) fn from_line(line: &str) -> Vec<Self> {
+        let words = rule_words(line); // valid, because it was checked before it was stored
+        let mut words = words.iter().map(String::as_str);
+        let mut next = || words.next().unwrap_or_default();
+        let permission = next().to_owned();
+        let only = Some(next()).filter(|who| *who != "all").map(|who| format!("{who} {}", next()));
+        let action = next().to_owned();
+        let rule = |filter| Self {
+            topic: map_placeholders(filter, |(theirs, own)| (own, theirs)),
+            permission: permission.clone(),
+            action: action.clone(),
+            only: only.clone(),
+            qos: Value::Null,
+            retain: Value::Null,
+        };
+        words.map(rule).collect()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    #![allow(clippy::unwrap_used)]
+    use super::*;
+
+    #[test]
+    fn rules_round_trip() {
+        let rule = |topic: &str, permission: &str, action: &str| -> Rule {
+            serde_json::from_value(json!({ "topic": topic, "permission": permission, "action": action })).unwrap()
+        };
+        for topic in ["a/+/#", "${clientid}/x/${username}", "a \"b\\ c, d", "", "#"] {
+            let rule = rule(topic, "deny", "publish");
+            let line = rule.to_line().unwrap_or_else(|_| panic!("{topic} was refused"));
+            assert_eq!(Rule::from_line(&line), [rule], "{line}");
+        }
+        let [one, other] = &Rule::from_line("allow ip 10.0.0.0/8 all a/%c \"b c\"")[..] else {
+            panic!("a filter is a rule")
+        };
+        assert_eq!((&*one.topic, &*other.topic, one.only.as_deref()), ("a/${clientid}", "b c", Some("ip 10.0.0.0/8")));
+        for (topic, permission, action) in
+            [("%u", "allow", "all"), ("eq a", "allow", "all"), ("a", "yes", "all"), ("a", "deny", "")]
+        {
+            let rule = rule(topic, permission, action);
+            assert!(rule.to_line().is_err(), "{rule:?}");
+        }
+    }
+
+    #[test]
+    fn emqx_rules_translate_except_conditional_ones() {
+        let line = |qos: Value, retain: Value| {
+            let rule = json!({ "topic": "a", "permission": "allow", "action": "all", "qos": qos, "retain": retain });
+            serde_json::from_value::<Rule>(rule).unwrap().to_line().ok()
+        };
+        assert_eq!(line(json!([0, 1, 2]), json!("all")).as_deref(), Some("allow all all \"a\""));
+        assert_eq!((line(json!([0]), json!("all")), line(Value::Null, json!(false))), (None, None));
+    }
+}

@@ -1,0 +1,136 @@
+//! Finds out, from the fixed text of a template, what surrounds each placeholder.
+
+use super::{Purpose, Template};
+use crate::scanner::Parsed;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum EscapeContext {
+    Text,
+    /// Text without a line break.
+    Line,
+    Url,
+    Topic,
+    /// A JSON value.
+    Json,
+    /// A whole JSON string. The template has lost its quotes, because a missing value is null.
+    JsonString,
+    InJsonString,
+    /// In line protocol.
+    Measurement,
+    /// The name or value of a tag, or the name of a field.
+    Tag,
+    Field,
+    InFieldString,
+    /// A timestamp, or a part of a field's value, as in `${count}i`.
+    Number,
+}
+
+pub(super) fn assign(template: &mut Template, purpose: Purpose) -> Parsed<()> {
+    let filled = template.example();
+    let may_be_json = matches!(purpose, Purpose::Body | Purpose::Line) && filled.trim().starts_with(['{', '[', '"']);
+    let is_meant = filled.trim().strip_prefix('{').is_some_and(|rest| rest.trim_start().starts_with('"'));
+    match serde_json::from_str::<serde::de::IgnoredAny>(&filled) {
+        Ok(_) if may_be_json => return assign_json(template, purpose),
+        Err(error) if may_be_json && is_meant => {
+            return Err(format!("begins like JSON, but is none with 1 for each placeholder: {error}. Correct it"));
+        }
+        _ => {}
+    }
+    template.is_json = template.is_value() && template.parts[0].path.is_empty();
+    let place = match purpose {
+        Purpose::Line if filled.lines().all(is_line_protocol) => {
+            assign_line_protocol(template);
+            return Ok(());
+        }
+        Purpose::Body => EscapeContext::Text,
+        Purpose::Line => EscapeContext::Line,
+        Purpose::Url => EscapeContext::Url,
+        Purpose::Topic => EscapeContext::Topic,
+    };
+    template.parts.iter_mut().for_each(|part| part.context = place);
+    Ok(())
+}
+
+fn assign_json(template: &mut Template, purpose: Purpose) -> Parsed<()> {
+    template.is_json = true;
+    let (mut is_quoted, mut has_opened) = (false, false);
+    for at in 0..template.parts.len() {
+        let mut chars = template.parts[at].before.chars();
+        while let Some(c) = chars.next() {
+            if c == '\\' && chars.next().is_none_or(|escaped| escaped == 'u' && chars.as_str().len() < 4) {
+                return Err(format!(
+                    "`{}` is inside an escape sequence: remove the backslash",
+                    template.parts[at].source
+                ));
+            }
+            is_quoted ^= c == '"';
+            has_opened = c == '"' && is_quoted;
+        }
+        let (earlier, later) = template.parts.split_at_mut(at + 1);
+        let (part, after) = (&mut earlier[at], later.first_mut().map_or(&mut template.end, |next| &mut next.before));
+        let is_value = after.strip_prefix('"').is_some_and(|rest| !rest.trim_start().starts_with(':'));
+        part.context = if is_quoted { EscapeContext::InJsonString } else { EscapeContext::Json };
+        if std::mem::take(&mut has_opened) && is_value {
+            part.before.pop();
+            after.remove(0);
+            (part.context, is_quoted) = (EscapeContext::JsonString, false);
+        }
+    }
+    if purpose == Purpose::Line {
+        for text in template.parts.iter_mut().map(|part| &mut part.before).chain([&mut template.end]) {
+            *text = text.replace(['\r', '\n'], " ");
+        }
+    }
+    Ok(())
+}
+
+/// The section after some fixed text of line protocol: `measurement,tag=value field=value,field="text" timestamp`.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Section {
+    Measurement,
+    Tags,
+    FieldName,
+    FieldValue,
+    FieldString,
+    Timestamp,
+}
+
+fn section_after(mut section: Section, text: &str) -> Section {
+    let mut chars = text.chars();
+    while let Some(c) = chars.next() {
+        section = match (section, c) {
+            (_, '\\') => chars.next().map_or(section, |_| section),
+            (Section::FieldString, '"') | (Section::FieldName, '=') => Section::FieldValue,
+            (Section::FieldString, _) => section,
+            (_, '\n') => Section::Measurement,
+            (Section::Measurement, ',') => Section::Tags,
+            (Section::Measurement | Section::Tags, ' ') | (Section::FieldValue, ',') => Section::FieldName,
+            (Section::FieldValue, '"') => Section::FieldString,
+            (Section::FieldValue, ' ') => Section::Timestamp,
+            _ => section,
+        };
+    }
+    section
+}
+
+fn is_line_protocol(line: &str) -> bool {
+    matches!(section_after(Section::Measurement, line), Section::FieldValue | Section::Timestamp)
+}
+
+fn assign_line_protocol(template: &mut Template) {
+    let mut section = Section::Measurement;
+    for at in 0..template.parts.len() {
+        let (before, next) = (&template.parts[at].before, template.parts.get(at + 1));
+        let after = next.map_or(&template.end, |next| &next.before);
+        let is_whole =
+            before.ends_with('=') && (after.starts_with([',', ' ', '\r', '\n']) || after.is_empty() && next.is_none());
+        section = section_after(section, before);
+        template.parts[at].context = match section {
+            Section::Measurement => EscapeContext::Measurement,
+            Section::Tags | Section::FieldName => EscapeContext::Tag,
+            Section::FieldValue if is_whole => EscapeContext::Field,
+            Section::FieldString => EscapeContext::InFieldString,
+            Section::FieldValue | Section::Timestamp => EscapeContext::Number,
+        };
+    }
+}

@@ -1,0 +1,70 @@
+//! The shutdown of a node: an optional drain, then a stop in phases.
+
+use std::time::Duration;
+
+use brokerd_base::registry::ClusterRegistry;
+
+use super::{Broker, STOP_DEADLINE, persistence};
+
+impl Broker {
+    /// Drains clients and their sessions to other nodes, if there are any. It takes longer than `limit` only while sessions
+    /// leave, or while this node has the last copy of a store.
+    pub async fn drain_before_stop(&self, limit: Duration) {
+        let Some(cluster) = &self.cluster else { return };
+        cluster.set_stops_soon();
+        let handoff = self.handoff.as_ref().map(|(handoff, _)| handoff);
+        handoff.inspect(|handoff| handoff.announce_stop());
+        let must_drain = !limit.is_zero() && !ClusterRegistry::is_alone(&*cluster.claims());
+        if must_drain && !self.drain.complete_within(limit).await && !cluster.successors().is_empty() {
+            tracing::warn!(
+                ?limit,
+                "the drain did not finish in time, so the remaining sessions stay on this node: raise node.drain_on_stop"
+            );
+        }
+        if let Some(handoff) = handoff {
+            handoff
+                .await_turn_to_stop(|| async { self.workers.count().await.total > 0 || self.workers.delayed() > 0 })
+                .await;
+        }
+    }
+
+    /// Stops in phases. New clients are refused, and existing ones are disconnected and their wills sent. Then the
+    /// peers are informed, and the management API stops.
+    pub async fn stop(self) {
+        self.set_not_ready("stopping");
+        self.upkeep.cancel();
+        self.drain.end().await;
+        self.tasks.close();
+        let phases = async {
+            let _no_reload = self.reload_lock.lock().await; // a running reload needs the workers
+            self.listeners.close().await;
+            self.bridges.stop().await;
+            self.tasks.wait().await;
+            let has_no_sessions = self.workers.count().await.total == 0;
+            if let (None, count @ 1..) = (&self.store, self.workers.delayed()) {
+                tracing::warn!(count, "delayed messages end with this node: set persistence.backend to keep them");
+            }
+            self.workers.stop().await;
+            if let Some(store) = &self.store
+                && let Err(error) = persistence::flush(store).await
+            {
+                tracing::warn!(%error, "the store lacks the last changes");
+            }
+            if let Some(cluster) = &self.cluster {
+                let is_empty = has_no_sessions && self.workers.delayed() == 0;
+                if is_empty {
+                    cluster.note_empty();
+                }
+                if let Some((handoff, _)) = &self.handoff {
+                    cluster.drain().await;
+                    handoff.stop(is_empty).await;
+                }
+                cluster.stop().await;
+            }
+            self.admin.stop().await;
+        };
+        if tokio::time::timeout(STOP_DEADLINE, phases).await.is_err() {
+            tracing::warn!("not all tasks ended within {} s: stopping anyway", STOP_DEADLINE.as_secs());
+        }
+    }
+}

@@ -1,0 +1,18 @@
+//! Replicates a node's sessions to another node. The owner sends every changed row, and the replica node writes it into
+//! a separate store. This module has no network or membership logic.
+
+mod deprecated;
+#[cfg(test)]
+mod failures;
+mod held;
+mod moved;
+mod outgoing;
+mod replicated;
+mod rows;
+#[cfg(test)]
+mod tests;
+
+pub use held::{ChunkAck, DiskReplicas, ReplicaStore, Replicas};
+pub use moved::Moved;
+pub use outgoing::{Next, Outgoing, Progress, RowChunk};
+pub(super) use replicated::Tee;

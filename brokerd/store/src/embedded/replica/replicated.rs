@@ -1,0 +1,115 @@
+//! An engine wrapper that also sends its changes to the replica. One thread both commits and reads the rows for the
+//! initial sync, so a row that changes after it was read is always sent again.
+
+use std::sync::Arc;
+
+use super::outgoing::Outgoing;
+use super::rows;
+use crate::embedded::engine::{Engine, Range, Visit};
+use crate::embedded::keys::{COMMITS, Table};
+use crate::error::StoreError;
+
+#[derive(Debug)]
+pub(in crate::embedded) struct Tee<E> {
+    pub(in crate::embedded) engine: E,
+    outgoing: Arc<Outgoing>,
+}
+
+pub(in crate::embedded) struct TeeBatch<B> {
+    local: B,
+    /// The rows for the replica, if there is one.
+    rows: Option<Vec<u8>>,
+    /// Whether the batch has rows that would be replicated.
+    has_rows: bool,
+}
+
+impl<B> TeeBatch<B> {
+    fn add(&mut self, table: Table, key: &[u8], value: Option<&[u8]>) {
+        if rows::is_replicated(table, key) {
+            self.has_rows = true;
+            if let Some(rows) = &mut self.rows {
+                rows::write(rows, table, key, value);
+            }
+        }
+    }
+}
+
+impl<E: Engine> Tee<E> {
+    pub(in crate::embedded) const fn new(engine: E, copies: Arc<Outgoing>) -> Self {
+        Self { engine, outgoing: copies }
+    }
+
+    /// Continues with the number of commits that the engine has stored.
+    pub(in crate::embedded) fn resume_counting(&self) -> Result<(), StoreError> {
+        self.outgoing.set_commits(rows::read_number(&self.engine, COMMITS)?.unwrap_or(0).max(self.outgoing.commits()));
+        Ok(())
+    }
+}
+
+impl<E: Engine> Engine for Tee<E> {
+    type Batch = TeeBatch<E::Batch>;
+
+    fn batch(&self) -> Self::Batch {
+        TeeBatch { local: self.engine.batch(), rows: self.outgoing.is_on().then(Vec::new), has_rows: false }
+    }
+
+    fn put(&self, batch: &mut Self::Batch, table: Table, key: &[u8], value: &[u8]) {
+        self.engine.put(&mut batch.local, table, key, value);
+        batch.add(table, key, Some(value));
+    }
+
+    fn remove(&self, batch: &mut Self::Batch, table: Table, key: &[u8]) {
+        self.engine.remove(&mut batch.local, table, key);
+        batch.add(table, key, None);
+    }
+
+    fn commit(&self, mut batch: Self::Batch, is_durable: bool) -> Result<(), StoreError> {
+        let commits = self.outgoing.commits() + 1;
+        let is_counted = is_durable && batch.has_rows && self.outgoing.is_counting();
+        if is_counted {
+            self.put(&mut batch, Table::Sessions, &[COMMITS], &commits.to_be_bytes());
+        }
+        // Send before the local commit, so that the replica node writes in parallel. If the local commit fails, the
+        // committer repeats its changes.
+        if let Some(rows) = batch.rows.filter(|rows| !rows.is_empty()) {
+            self.outgoing.write(&rows);
+        }
+        self.engine.commit(batch.local, is_durable)?;
+        if is_counted {
+            self.outgoing.set_commits(commits);
+        }
+        Ok(())
+    }
+
+    fn get(&self, table: Table, key: &[u8]) -> Result<Option<Vec<u8>>, StoreError> {
+        self.engine.get(table, key)
+    }
+
+    fn scan(&self, table: Table, range: Range<'_>, visit: Visit<'_>) -> Result<(), StoreError> {
+        self.engine.scan(table, range, visit)
+    }
+
+    fn last_key(&self, table: Table) -> Result<Option<Vec<u8>>, StoreError> {
+        self.engine.last_key(table)
+    }
+
+    fn reclaim_space(&self) {
+        self.engine.reclaim_space();
+    }
+
+    fn has_space(&self) -> bool {
+        self.engine.has_space()
+    }
+
+    fn outgoing(&self) -> Option<&Arc<Outgoing>> {
+        Some(&self.outgoing)
+    }
+
+    fn sync_step(&self) -> Result<bool, StoreError> {
+        let Some(cursor) = self.outgoing.cursor() else { return Ok(false) };
+        let (read, next) = rows::read_page(&self.engine, cursor.table, cursor.after.as_deref())?;
+        let is_over = next.is_none();
+        self.outgoing.add_sync_rows(&cursor, &read, next);
+        Ok(!is_over)
+    }
+}

@@ -1,0 +1,114 @@
+//! The wire format of replicated rows.
+
+use std::ops::{Bound, ControlFlow};
+
+use super::outgoing::Next;
+use crate::embedded::engine::Engine;
+use crate::embedded::keys::{BATCH, MAX_LENGTH, TABLES, Table};
+use crate::error::StoreError;
+use crate::format::{DecodeError, Reader};
+
+/// The bytes read at a time. Commits wait during the read.
+const PAGE_SIZE: usize = 256 << 10;
+
+/// The value length that marks a removed row.
+const REMOVED: u32 = u32::MAX;
+
+pub(super) struct Row<'a> {
+    pub(super) table: Table,
+    pub(super) key: &'a [u8],
+    /// `None` if the row was removed.
+    pub(super) value: Option<&'a [u8]>,
+}
+
+/// Whether this row is replicated. Retained messages are not, because all nodes already have them.
+pub(super) fn is_replicated(table: Table, key: &[u8]) -> bool {
+    !matches!(table, Table::Retained | Table::Quarantine) && *key != [BATCH]
+}
+
+pub(super) fn write(rows: &mut Vec<u8>, table: Table, key: &[u8], value: Option<&[u8]>) {
+    let length = |bytes: &[u8]| u32::try_from(bytes.len()).unwrap_or(REMOVED - 1);
+    rows.push(table as u8);
+    rows.extend_from_slice(&length(key).to_be_bytes());
+    rows.extend_from_slice(&value.map_or(REMOVED, length).to_be_bytes());
+    rows.extend_from_slice(key);
+    rows.extend_from_slice(value.unwrap_or_default());
+}
+
+/// Encodes a page of a table's rows after a key. Also returns the next position.
+pub(super) fn read_page<E: Engine>(
+    engine: &E,
+    table: usize,
+    after: Option<&[u8]>,
+) -> Result<(Vec<u8>, Next), StoreError> {
+    let (mut read, mut last) = (Vec::new(), None);
+    let Some((name, _)) = TABLES.get(table).copied() else { return Ok((read, None)) };
+    let is_copied = !matches!(name, Table::Retained | Table::Quarantine);
+    if is_copied {
+        let from = after.map_or(Bound::Unbounded, Bound::Excluded);
+        engine.scan(name, (from, Bound::Unbounded), &mut |key, value| {
+            if self::is_replicated(name, key) {
+                write(&mut read, name, key, Some(value));
+            }
+            if read.len() < PAGE_SIZE {
+                return ControlFlow::Continue(());
+            }
+            last = Some(key.to_vec());
+            ControlFlow::Break(())
+        })?;
+    }
+    let next = match last {
+        Some(last) => Some((table, Some(last))),
+        None => Some((table + 1, None)).filter(|(table, _)| *table < TABLES.len()),
+    };
+    Ok((read, next))
+}
+
+/// Writes rows of another node to an engine, in one commit.
+pub(super) fn apply<E: Engine>(engine: &E, written: &[u8], is_durable: bool) -> Result<(), StoreError> {
+    let (mut reader, mut rows) = (Reader::new(written), Vec::new());
+    let unreadable = |error: DecodeError| StoreError::Damaged("the replica of another node".into(), error.to_string());
+    while let Some(row) = read(&mut reader).map_err(unreadable)? {
+        rows.push(row);
+    }
+    // The rows of several commits may change a key more than once, and the disk engine does not keep their order within
+    // one batch. It also inserts sorted rows faster.
+    rows.sort_by_key(|row| (row.table, row.key));
+    let changes = rows.chunk_by(|one, next| (one.table, one.key) == (next.table, next.key));
+    let mut batch = engine.batch();
+    for &Row { table, key, value } in changes.filter_map(<[_]>::last) {
+        match value {
+            Some(value) => engine.put(&mut batch, table, key, value),
+            None => engine.remove(&mut batch, table, key),
+        }
+    }
+    engine.commit(batch, is_durable)?;
+    engine.reclaim_space();
+    Ok(())
+}
+
+/// The number in the row with this tag.
+pub(super) fn read_number<E: Engine>(engine: &E, tag: u8) -> Result<Option<u64>, StoreError> {
+    Ok(engine.get(Table::Sessions, &[tag])?.and_then(|value| value.try_into().ok()).map(u64::from_be_bytes))
+}
+
+/// The next row, or `None` at the end.
+pub(super) fn read<'a>(rows: &mut Reader<'a>) -> Result<Option<Row<'a>>, DecodeError> {
+    if rows.is_at_end() {
+        return Ok(None);
+    }
+    let number = usize::from(rows.u8()?);
+    let (table, _) = *TABLES.get(number).ok_or(DecodeError::Malformed)?;
+    let (key, value) = (read_length(rows)?, read_length(rows)?);
+    let key = rows.take(key as usize)?;
+    if key.is_empty() || key.len() > MAX_LENGTH {
+        return Err(DecodeError::Malformed); // the engine would panic
+    }
+    let value = if value == REMOVED { None } else { Some(rows.take(value as usize)?) };
+    if is_replicated(table, key) { Ok(Some(Row { table, key, value })) } else { Err(DecodeError::Malformed) }
+}
+
+fn read_length(rows: &mut Reader<'_>) -> Result<u32, DecodeError> {
+    let bytes = rows.take(4)?.try_into().map_err(|_| DecodeError::Malformed)?;
+    Ok(u32::from_be_bytes(bytes))
+}

@@ -1,0 +1,301 @@
+//! A replica ends up equal to its store, despite changes during the sync and duplicate chunks.
+#![allow(clippy::unwrap_used, clippy::expect_used)]
+
+use std::ops::{Bound, ControlFlow};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
+
+use mqtt::{Message, MessageId, Qos};
+
+use super::held::{ChunkAck, Replica, ReplicaStore};
+use super::outgoing::{Outgoing, Progress, RowChunk};
+use super::replicated::Tee;
+use super::rows::is_replicated;
+use crate::backend::Claim;
+use crate::embedded::disk::Disk;
+use crate::embedded::engine::Engine;
+use crate::embedded::index::MemIndex;
+use crate::embedded::keys::TABLES;
+use crate::embedded::memory::Memory;
+use crate::embedded::{DISK_CAPS, DiskSettings, Embedded};
+use crate::op::{Body, Entry, Op};
+use crate::record::Sid;
+
+type Rows = Vec<(u8, Vec<u8>, Vec<u8>)>;
+
+fn rows<E: Engine>(engine: &E) -> Rows {
+    let mut rows = Vec::new();
+    for (table, _) in TABLES {
+        let visit = &mut |key: &[u8], value: &[u8]| {
+            if is_replicated(table, key) && *key != [crate::embedded::keys::COMPLETE] {
+                rows.push((table as u8, key.to_vec(), value.to_vec()));
+            }
+            ControlFlow::Continue(())
+        };
+        engine.scan(table, (Bound::Unbounded, Bound::Unbounded), visit).unwrap();
+    }
+    rows
+}
+
+fn store(copies: &Arc<Outgoing>) -> Embedded<Tee<Memory>> {
+    Embedded::new(Tee::new(Memory::default(), copies.clone()), DISK_CAPS, MemIndex::default())
+}
+
+fn claim(store: &Embedded<Tee<Memory>>, client: u64) -> Sid {
+    let claim =
+        Claim { client_id: format!("c{client}").into(), epoch: 1, node: "a".into(), is_clean: false, held: None };
+    store.claim_session(&claim).unwrap().sid
+}
+
+fn enqueue(sid: Sid, seq: u64, size: usize) -> Op {
+    let body = Body::Inline(Arc::new(Message::new("a", &[], &vec![b'x'; size])));
+    let qos = Qos::AtLeastOnce;
+    let entry = Entry { qos, retain: false, subscription_ids: Box::default(), shared: None, expires_at: None, body };
+    Op::Enqueue { sid, epoch: 1, seq, entry }
+}
+
+/// Random numbers from a seed (splitmix64).
+struct SplitMix(u64);
+
+impl SplitMix {
+    fn below(&mut self, end: u64) -> u64 {
+        self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
+        let mixed = (self.0 ^ (self.0 >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
+        (mixed ^ (mixed >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb) % end
+    }
+}
+
+/// Polls a future once.
+async fn poll_once<T>(work: impl Future<Output = T>) -> Option<T> {
+    tokio::select! {
+        biased;
+        done = work => Some(done),
+        () = std::future::ready(()) => None,
+    }
+}
+
+async fn next_chunk(copies: &Outgoing) -> Option<RowChunk> {
+    poll_once(copies.next()).await
+}
+
+/// Changes a store at random during repeated syncs, and compares it with the last replica. `empty` creates a replica.
+async fn assert_converges<E: Engine>(seeds: std::ops::Range<u64>, empty: impl Fn() -> Replica<E>) {
+    for seed in seeds {
+        let mut random = SplitMix(seed);
+        let copies = Arc::<Outgoing>::default();
+        let (store, mut held) = (store(&copies), empty());
+        let mut seq = 0;
+        for step in 0..300 {
+            match random.below(10) {
+                0 if step < 100 => {
+                    copies.start();
+                    held = empty();
+                }
+                0..=4 => {
+                    let sid = claim(&store, random.below(5));
+                    seq += 1;
+                    let size = if random.below(20) == 0 { 3 << 20 } else { 1_000 };
+                    store.apply_all(&[&[enqueue(sid, seq, size)]], false).unwrap();
+                }
+                5..=6 => {
+                    let sid = claim(&store, random.below(5));
+                    let (first, last) = (random.below(seq + 1), seq);
+                    store.apply_all(&[&[Op::AckRange { sid, epoch: 1, first, last }]], false).unwrap();
+                }
+                7 => {
+                    // A message shared by two sessions may be removed and stored again between two chunks.
+                    let id = MessageId { origin: 1, worker: 0, sequence: 1 + random.below(3) };
+                    let message = Arc::new(Message::new("b", &[], b"shared"));
+                    for _ in 0..=random.below(2) {
+                        let sid = claim(&store, random.below(5));
+                        seq += 1;
+                        let Op::Enqueue { entry, .. } = enqueue(sid, seq, 0) else { unreachable!() };
+                        let entry = Entry { body: Body::Shared(id, 7), ..entry };
+                        let put = Op::PutMessage(id, message.clone());
+                        store.apply_all(&[&[put, Op::Enqueue { sid, epoch: 1, seq, entry }]], false).unwrap();
+                        store.apply_all(&[&[Op::Ack { sid, epoch: 1, seq: seq - random.below(2) }]], false).unwrap();
+                    }
+                    store.maintain_some().unwrap();
+                }
+                _ => {
+                    if let Some(piece) = next_chunk(&copies).await {
+                        for _ in 0..1 + random.below(2) {
+                            let taken = held.take(&piece, 0).unwrap();
+                            let ChunkAck::UpTo(up_to) = taken else { panic!("seed {seed}: a piece is missing") };
+                            copies.acked(up_to);
+                        }
+                    }
+                }
+            }
+        }
+        if copies.progress() == Progress::None {
+            copies.start();
+            held = empty();
+        }
+        loop {
+            let is_more = store.maintain_some().unwrap();
+            let Some(piece) = next_chunk(&copies).await else {
+                if is_more || copies.progress() != Progress::Whole {
+                    continue;
+                }
+                break;
+            };
+            let taken = held.take(&piece, 0).unwrap();
+            let ChunkAck::UpTo(up_to) = taken else { panic!("seed {seed}: a piece is missing") };
+            copies.acked(up_to);
+        }
+        assert!(rows(&store.engine) == rows(&held.store.engine), "seed {seed}");
+    }
+}
+
+#[tokio::test]
+async fn memory_replica_converges_under_writes() {
+    let seeds = if std::env::var_os("BROKERD_NIGHTLY").is_some() { 200 } else { 40 };
+    assert_converges(0..seeds, || Replica::open(Memory::default(), "replica".into(), false).unwrap()).await;
+}
+
+#[tokio::test]
+async fn disk_replica_converges_under_writes() {
+    let (directory, number) = (tempfile::tempdir().unwrap(), AtomicUsize::new(0));
+    let empty = || {
+        let settings = DiskSettings::new(directory.path().join(number.fetch_add(1, Relaxed).to_string()));
+        Replica::open(Disk::open(&DiskSettings { reserve: 0, ..settings }).unwrap(), "replica".into(), false).unwrap()
+    };
+    assert_converges(0..5, empty).await;
+}
+
+#[tokio::test]
+async fn replies_wait_for_the_replica() {
+    let copies = Arc::<Outgoing>::default();
+    let store = store(&copies);
+    let replies = Arc::new(AtomicUsize::new(0));
+    let reply = |number: usize| {
+        let replies = replies.clone();
+        copies.when_replicated(
+            Box::new(move |is_copied| assert!(is_copied && replies.fetch_add(1, Relaxed) == number)),
+            || false,
+        );
+    };
+    let sid = claim(&store, 1);
+    reply(0);
+    assert_eq!(replies.load(Relaxed), 1, "there is no copy");
+    copies.start();
+    reply(1);
+    while store.maintain_some().unwrap() {}
+    assert_eq!(replies.load(Relaxed), 2, "it is not whole yet");
+    store.apply_all(&[&[enqueue(sid, 1, 10)]], false).unwrap();
+    reply(2);
+    let first = next_chunk(&copies).await.unwrap();
+
+    store.apply_all(&[&[enqueue(sid, 2, 10)]], false).unwrap();
+    reply(3);
+    assert_eq!(replies.load(Relaxed), 2);
+    copies.acked(first.at + first.rows.len() as u64);
+    assert_eq!(replies.load(Relaxed), 3);
+
+    copies.stop();
+    assert_eq!(replies.load(Relaxed), 4, "nobody holds a copy any more");
+}
+
+#[test]
+fn gap_and_malformed_rows_are_refused() {
+    let held = Replica::open(Memory::default(), "replica".into(), false).unwrap();
+    let take = |at, rows: &'static [u8]| held.take(&RowChunk { at, rows: rows.into(), ends: true, is_whole: false }, 0);
+    assert_eq!(take(0, b"").unwrap(), ChunkAck::UpTo(0));
+    assert_eq!(take(7, b"later").unwrap(), ChunkAck::Missing);
+    assert!(take(0, b"nonsense").is_err());
+    assert!(held.sessions(None, 1).unwrap().items.is_empty());
+}
+
+#[expect(deprecated)]
+mod deprecated {
+    use std::time::Duration;
+
+    use tokio::time::timeout;
+
+    use super::*;
+    use crate::{SessionRecord, Settings, Store};
+
+    fn empty_replica() -> Box<dyn ReplicaStore> {
+        Box::new(Replica::open(Memory::default(), "replica".into(), false).unwrap())
+    }
+
+    /// Replicates the sessions `c0` to `c99`, each with one message.
+    async fn fill(held: &dyn ReplicaStore) {
+        let copies = Arc::<Outgoing>::default();
+        let store = store(&copies);
+        for client in 0..100 {
+            let sid = claim(&store, client);
+            let record = Box::new(SessionRecord {
+                client_id: format!("c{client}").into(),
+                version: mqtt::Version::V5,
+                expiry: 60,
+                detached_at: None,
+                principal: None,
+                ip: None,
+                subscriptions: Vec::new(),
+                will: None,
+                next_seq: 1,
+                first_serial: 1,
+                serials: 0,
+            });
+            store.apply_all(&[&[Op::SaveSession { sid, epoch: 1, record }, enqueue(sid, 1, 10)]], false).unwrap();
+        }
+        copies.start();
+        while store.maintain_some().unwrap() {}
+        while let Some(piece) = next_chunk(&copies).await {
+            held.take(&piece, 0).unwrap();
+        }
+    }
+
+    #[tokio::test]
+    async fn a_replica_finds_a_session_by_client_id() {
+        let held = empty_replica();
+        assert!(!held.is_whole());
+        fill(&*held).await;
+        assert!(held.is_whole());
+        for client_id in ["c0", "c99"] {
+            let head = held.find(client_id).unwrap().unwrap();
+            assert_eq!((&*head.client_id, head.queue.len()), (client_id, 1));
+        }
+        assert!(held.find("c100").unwrap().is_none());
+    }
+
+    #[tokio::test]
+    async fn refill_restores_a_store_from_its_replica() {
+        let (held, directory) = (empty_replica(), tempfile::tempdir().unwrap());
+        fill(&*held).await;
+        let sid = held.find("c7").unwrap().unwrap().sid;
+        let on_disk = DiskSettings { reserve: 0, ..DiskSettings::new(directory.path().join("store")) };
+        for backend in [crate::copied_memory(), crate::disk(&on_disk).unwrap()] {
+            let store = Store::embedded(backend.clone(), Settings::default()).unwrap();
+            let mut next = Some((0, None));
+            while let Some((table, after)) = next {
+                let rows;
+                (rows, next) = held.rows(table, after.as_deref()).unwrap();
+                store.refill(rows.into(), next.is_none()).await.unwrap();
+            }
+            store.write(vec![enqueue(sid, 2, 10)]).await.unwrap();
+            assert_eq!(backend.fetch(sid, 0, 10, 1 << 20).await.unwrap().len(), 2);
+            assert!(store.refill(vec![0xFF].into(), true).await.is_err());
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn copied_waits_for_the_replica_even_while_suspended() {
+        let (copies, limit) = (Arc::<Outgoing>::default(), Duration::from_secs(1));
+        let store = store(&copies);
+        assert!(poll_once(copies.copied()).await.is_some(), "there is no replica");
+        copies.start();
+        while store.maintain_some().unwrap() {}
+        claim(&store, 1);
+        let mut copied = std::pin::pin!(copies.copied());
+        for is_suspended in [false, true, false] {
+            copies.suspend(is_suspended);
+            assert!(timeout(limit, &mut copied).await.is_err());
+        }
+        let piece = next_chunk(&copies).await.unwrap();
+        copies.acked(piece.at + piece.rows.len() as u64);
+        assert!(timeout(limit, copied).await.is_ok());
+    }
+}

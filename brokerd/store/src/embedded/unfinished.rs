@@ -1,0 +1,83 @@
+//! Reads unfinished deliveries of sessions from the queue and flight tables, without the messages.
+
+use std::ops::{Bound, ControlFlow};
+
+use mqtt::{PacketId, Qos};
+use platform::hash::HashMap;
+
+use super::Embedded;
+use super::engine::Engine;
+use super::keys::{self, Table};
+use crate::backend::Waiting;
+use crate::error::StoreError;
+use crate::format;
+use crate::record::Sid;
+
+#[derive(Debug, Default)]
+pub(super) struct Unfinished {
+    pub(super) queue: Vec<Waiting>,
+    pub(super) received: Vec<PacketId>,
+}
+
+enum InFlight {
+    Sent { seq: u64, packet_id: PacketId, is_released: bool },
+    Received(PacketId),
+}
+
+impl<E: Engine> Embedded<E> {
+    /// Returns the sessions from `first` to `last` that have unfinished deliveries.
+    pub(super) fn unfinished(&self, first: Sid, last: Sid) -> Result<HashMap<Sid, Unfinished>, StoreError> {
+        let mut found: HashMap<Sid, Unfinished> = HashMap::default();
+        let mut sent: HashMap<(Sid, u64), (PacketId, bool)> = HashMap::default();
+        let (from, to) = (keys::sent(first, 0), keys::received(last, u16::MAX));
+        self.engine.scan(Table::Flight, (Bound::Included(&from), Bound::Included(&to)), &mut |key, value| {
+            let (sid, _) = keys::parse_row(key);
+            match decode_in_flight(key, value) {
+                Some(InFlight::Sent { seq, packet_id, is_released }) => {
+                    sent.insert((sid, seq), (packet_id, is_released));
+                }
+                Some(InFlight::Received(id)) => found.entry(sid).or_default().received.push(id),
+                None => self.report_corrupt(Table::Flight, key),
+            }
+            ControlFlow::Continue(())
+        })?;
+        let (from, to) = (keys::row(first, 0), keys::row(last, u64::MAX));
+        self.engine.scan(Table::Queue, (Bound::Included(&from), Bound::Included(&to)), &mut |key, value| {
+            let (sid, seq) = keys::parse_row(key);
+            let flight = sent.remove(&(sid, seq));
+            match format::entry_header(value) {
+                Ok((qos, size, expires_at)) => found.entry(sid).or_default().queue.push(Waiting {
+                    seq,
+                    qos,
+                    size,
+                    expires_at,
+                    packet_id: flight.map(|(id, _)| id),
+                    is_released: false,
+                }),
+                Err(_) => self.report_corrupt(Table::Queue, key),
+            }
+            ControlFlow::Continue(())
+        })?;
+        // The remaining deliveries in flight have no message. If the client sent PUBREC, only PUBREL must follow.
+        // Otherwise the message was unreadable, and the delivery is skipped.
+        for ((sid, seq), (packet_id, _)) in sent.into_iter().filter(|(_, (_, is_released))| *is_released) {
+            let queue = &mut found.entry(sid).or_default().queue;
+            let at = queue.partition_point(|waiting| waiting.seq < seq);
+            let (qos, packet_id) = (Qos::ExactlyOnce, Some(packet_id));
+            queue.insert(at, Waiting { seq, qos, size: 0, expires_at: None, packet_id, is_released: true });
+        }
+        Ok(found)
+    }
+}
+
+fn decode_in_flight(key: &[u8], value: &[u8]) -> Option<InFlight> {
+    match (key.get(8..)?, value) {
+        ([0, seq @ ..], [high, low, released]) => {
+            let seq = u64::from_be_bytes(seq.try_into().ok()?);
+            let packet_id = PacketId::new(u16::from_be_bytes([*high, *low]))?;
+            Some(InFlight::Sent { seq, packet_id, is_released: *released != 0 })
+        }
+        ([1, high, low], []) => PacketId::new(u16::from_be_bytes([*high, *low])).map(InFlight::Received),
+        _ => None,
+    }
+}

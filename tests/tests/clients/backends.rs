@@ -1,0 +1,95 @@
+use std::net::SocketAddr;
+
+use tests::balancer::{Balancer, LB_LISTENER};
+use tests::cluster::Cluster;
+use tests::packet::Connect;
+use tests::raw::Raw;
+use tests::wait::{MAX_WAIT, eventually};
+
+pub(crate) struct Backends {
+    pub(crate) cluster: Cluster,
+}
+
+pub(crate) struct RoutedClient {
+    pub(crate) client: Raw,
+    pub(crate) node: String,
+}
+
+impl Backends {
+    pub(crate) async fn start() -> Self {
+        let cluster = Cluster::start_with(2, |options| {
+            options
+                .set("health.listen", "127.0.0.1:0")
+                .set("listeners.tcp.balanced.bind", "127.0.0.1:0")
+                .set("listeners.tcp.balanced.proxy_protocol", "true")
+                .set("listeners.tcp.balanced.allow_anonymous", "true")
+        });
+        Self { cluster: cluster.await }
+    }
+
+    async fn client_row(&self, at: usize, client_id: &str) -> serde_json::Value {
+        let what = format!("{client_id} is listed once");
+        eventually(MAX_WAIT, &what, async || {
+            let rows = self.cluster.nodes[at].ctl().run(&["clients", "list"]).await.ok();
+            let rows = rows.as_array().cloned().unwrap_or_default();
+            match rows.iter().filter(|row| row["clientid"] == client_id).collect::<Vec<_>>()[..] {
+                [row] => Ok(row.clone()),
+                _ => Err(format!("{rows:?}")),
+            }
+        })
+        .await
+    }
+
+    /// Connects clients through the balancer until each node has one. Sorted by the name of the node.
+    pub(crate) async fn connect_to_each(&self, balancer: &Balancer) -> [RoutedClient; 2] {
+        let mut placed: Vec<RoutedClient> = vec![];
+        for number in 0..10 {
+            let client_id = format!("placed{number}");
+            let client = Raw::connect(balancer.address(), &Connect::v5(&client_id)).await;
+            let node = self.client_row(0, &client_id).await["node"].as_str().unwrap().to_owned();
+            if placed.iter().all(|other| other.node != node) {
+                placed.push(RoutedClient { client, node });
+            }
+            placed.sort_by(|a, b| a.node.cmp(&b.node));
+            if let Ok(both) = <[RoutedClient; 2]>::try_from(std::mem::take(&mut placed)).map_err(|few| placed = few) {
+                return both;
+            }
+        }
+        panic!("ten clients, and all on {}", placed[0].node);
+    }
+
+    pub(crate) async fn check_client_addresses(&self, balancer: &Balancer) {
+        let from = SocketAddr::from(([127, 0, 0, 7], 0));
+        for number in 0..4 {
+            let client_id = format!("far{number}");
+            let (client, _) = Raw::connect_from(from, balancer.address(), &Connect::v311(&client_id)).await;
+            let row = self.client_row(1, &client_id).await;
+            assert_eq!(row["peername"], client.local_address().to_string(), "{row}");
+            assert_eq!(row["listener"], LB_LISTENER, "{row}");
+        }
+    }
+
+    pub(crate) async fn check_delivery(&self, balancer: &Balancer) {
+        let [mut here, mut there] = self.connect_to_each(balancer).await;
+        there.client.subscribe("balanced", 2).await;
+        for qos in 0..=2 {
+            here.client.publish("balanced", &[b'0' + qos], qos).await;
+            let came = there.client.receive().await;
+            assert_eq!((came.text(), came.qos), (&*qos.to_string(), qos));
+        }
+    }
+
+    /// Kills the first node, which has a client. `is_known` waits until the balancer notices, if that is possible.
+    pub(crate) async fn check_failover(&mut self, balancer: &Balancer, is_known: impl AsyncFnOnce()) {
+        let [mut orphan, mut witness] = self.connect_to_each(balancer).await;
+        assert_eq!((&*orphan.node, &*witness.node), ("n1", "n2"));
+        self.cluster.nodes[0].kill9();
+        is_known().await;
+        assert_eq!(orphan.client.expect_close().await, None, "the client of the node that was killed");
+        for number in 0..6 {
+            let client_id = format!("new{number}");
+            Raw::connect(balancer.address(), &Connect::v311(&client_id)).await.ping().await;
+        }
+        assert!(witness.client.ping().await.is_empty(), "the client of the other node is still served");
+    }
+}
