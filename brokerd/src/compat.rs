@@ -12,3 +12,7 @@ pub use brokerd_connectors as bridges;
 pub use brokerd_engine::{listener, transport, worker};
 pub use brokerd_handoff as handoff;
 pub use brokerd_http as http;
+
+pub(crate) mod in_broker {
+    pub use crate::broker::StartOptions as Given;
+}

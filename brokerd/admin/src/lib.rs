@@ -1,5 +1,6 @@
 //! A node's interfaces for operators: the gRPC API, health probes, diagnostics, and draining.
 
+mod compat;
 pub mod doctor;
 pub mod drain;
 pub mod grpc;

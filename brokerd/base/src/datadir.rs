@@ -18,6 +18,7 @@ use rustix::fs::{CWD, FlockOperation, RenameFlags, flock, renameat_with};
 #[doc(hidden)] // only for the other crates of brokerd
 pub use self::entry::{Entry, delete_old_replicas, delete_replicas};
 pub use self::sibling::last_used_sibling;
+pub use crate::compat::in_datadir::*;
 
 const GENERATION_FILE: &str = "generation";
 const HIGH_WATER_FILE: &str = "hlc";

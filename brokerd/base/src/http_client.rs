@@ -11,6 +11,7 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
 
+pub use crate::compat::in_http_client::*;
 #[doc(hidden)]
 pub use connection::Connection;
 use files::tls::{self, Keys};

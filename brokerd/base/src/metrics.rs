@@ -8,6 +8,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
+pub use crate::compat::in_metrics::*;
 pub use descriptions::{all_metrics, help};
 use histograms::Spans;
 pub use histograms::{COMMIT, Histogram, Span, spans};

@@ -1,4 +1,4 @@
-//! Paths of released versions. New code uses the items where they are declared.
+//! Paths and names of released versions. New code uses the items as they are declared.
 
 pub mod config {
     pub use crate::{

@@ -1,5 +1,6 @@
 //! Listeners, transports, and the workers that own connections and sessions.
 
+mod compat;
 pub mod listener;
 pub mod transport;
 pub mod worker;

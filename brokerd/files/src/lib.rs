@@ -1,6 +1,7 @@
 //! Reads hand-written files. The reader limits their size, refuses files that other users could change, and accepts the
 //! encodings of common editors. It never interprets a line. Also parses durations, and configures TLS clients.
 
+mod compat;
 pub mod durations;
 pub mod pem;
 mod quotes;
@@ -9,6 +10,7 @@ mod secrets;
 mod text;
 pub mod tls;
 
+pub use compat::*;
 pub use quotes::is_well_quoted;
 pub use read::{Others, owner_warning, read, read_from, read_text};
 pub use secrets::{is_unfilled, read_secret, read_secrets, secrets};

@@ -5,6 +5,7 @@
 pub mod bridge_topic;
 pub mod chunks;
 pub mod codec;
+mod compat;
 pub mod message;
 pub mod packet;
 pub mod pool;

@@ -5,6 +5,7 @@
 
 mod action;
 mod budget;
+mod compat;
 mod definition;
 mod error;
 mod evaluate;
@@ -29,6 +30,7 @@ mod tests;
 mod value;
 
 pub use budget::{Limits, MAX_STEPS};
+pub use compat::*;
 pub use definition::{Definition, Example};
 pub use error::{CompileError, Failure};
 pub use input::{Context, Input, Publication};

@@ -65,6 +65,7 @@ pub use watch::Gauge;
 
 use self::late_clock::LateClock;
 use self::reload::{ReloadLock, ReloadTargets, Reloader};
+pub use crate::compat::in_broker::*;
 use crate::sys::{self, Sys};
 
 pub const VERSION: &str = env!("CARGO_PKG_VERSION");

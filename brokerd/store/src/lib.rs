@@ -9,6 +9,7 @@
 pub mod archive;
 mod backend;
 pub mod backoff;
+mod compat;
 mod embedded;
 mod error;
 mod format;
@@ -59,6 +60,7 @@ pub use record::{SessionRecord, Sid, Stamp, UnixMillis};
 pub use sql::{ServerSettings, Tls};
 pub use stats::{BackendStats, SYNC_BOUNDS_MICROS, Stats};
 
+pub use compat::*;
 pub use format::{
     DecodeError, decode_entry, decode_message, decode_session, encode_entry, encode_message, encode_session,
 };

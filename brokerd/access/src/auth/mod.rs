@@ -83,6 +83,7 @@ use user_db::{LoginOrigin, LoginRecord, UserDb};
 use users::Users;
 use verify::Verifier;
 
+pub use crate::compat::in_auth::*;
 use crate::identities::{self, Identities};
 
 /// Placeholders for a client's own values in a topic: as EMQX writes them, and as our rules write them.

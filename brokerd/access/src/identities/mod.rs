@@ -62,6 +62,7 @@ mod validity;
 use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, OnceLock};
 
+pub use crate::compat::in_identities::*;
 pub use backup::{BackupRow, Restoring, is_key};
 pub use banned::Banned;
 use brokerd_base::registry::Clock;

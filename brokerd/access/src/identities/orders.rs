@@ -6,6 +6,7 @@ use proto::identities::{About, Credential, Hold, Row, Stamp};
 
 use super::VERSION;
 use super::validity::{expiry_of, is_disabled, is_obsolete, is_valid_at, row_exists};
+pub use crate::compat::in_identities_orders::*;
 
 pub const MAX_CREDENTIALS: usize = 4;
 /// Lower than the limit on credentials, because each password costs a slow check.

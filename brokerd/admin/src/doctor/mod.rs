@@ -4,6 +4,7 @@ mod machine;
 mod members;
 mod server;
 
+pub use crate::compat::in_doctor::*;
 use brokerd_base::alarms::Severity;
 pub use machine::{Machine, Requirements, load_averages, max_files};
 pub use members::{MemberInfo, members, two_node_warning};

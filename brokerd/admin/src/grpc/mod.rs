@@ -70,6 +70,7 @@ use tonic::transport::Server;
 use tower::Service as _;
 
 pub use self::alarm_history::AlarmHistory;
+pub use crate::compat::in_grpc::*;
 
 /// Limit for a request, in bytes. A client id alone can have 65,535.
 const MAX_REQUEST: usize = 256 * 1024;

@@ -418,6 +418,7 @@ mod presence;
 mod recent;
 mod replication;
 
+pub use crate::compat::in_registry::*;
 pub use hlc::Clock;
 pub use holder::Holder;
 pub use last_will::{

@@ -17,6 +17,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
+pub use crate::compat::in_retain::*;
 pub use digest::{BUCKETS, Buckets, Digests, digest};
 use inner::Inner;
 pub use level::Level;

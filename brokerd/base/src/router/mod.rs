@@ -15,6 +15,7 @@ use parking_lot::Mutex;
 pub use partition_log::{LogEntry, LogRead, NodeTag};
 use smallvec::SmallVec;
 
+pub use crate::compat::in_router::*;
 use crate::registry::{Boxed, Service};
 
 /// Another node of the cluster, numbered by this process. There are at most [`PeerSet::CAPACITY`] at a time.

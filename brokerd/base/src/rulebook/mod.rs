@@ -15,6 +15,7 @@ pub use stats::{Counts, LastError, Stats};
 pub use trial::{Sample, Trial, TrialResults};
 
 use crate::alarms::{AlarmCause, Description};
+pub use crate::compat::in_rulebook::*;
 
 const MAX_TRIALS: usize = 4;
 

@@ -20,6 +20,7 @@ use rustls::server::ProducesTickets;
 use tokio::time::Instant;
 
 use self::keys::{KEY_LIFETIME, Key, KeyName, Keys, Opened, Secret, TrustDigest};
+pub use crate::compat::in_tickets::*;
 use crate::metrics::{Counters, Metric, Metrics};
 
 pub struct ExportedKey {

@@ -33,6 +33,7 @@ pub use self::control::{ControlError, Listeners};
 pub use self::rate::{ClientBuckets, Pause, RateLimiter};
 pub use self::reload::{NewListeners, Rebound};
 pub use self::service::Service;
+pub use crate::compat::in_listener::*;
 use crate::transport::{Origins, StdSocket, Transport};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

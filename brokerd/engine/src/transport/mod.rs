@@ -32,6 +32,7 @@ use self::tls::Tls;
 pub(crate) use self::tls::explain_webpki;
 pub use self::upgrade::{Origins, RefusedUpgrade};
 use self::web_socket::WebSocket;
+pub use crate::compat::in_transport::*;
 
 /// A connection of the current thread. A plain connection consists of the socket only.
 pub struct Transport(Kind);

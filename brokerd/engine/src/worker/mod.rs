@@ -15,6 +15,7 @@ mod transfer;
 mod turn;
 mod workers;
 
+pub use crate::compat::in_worker::*;
 pub use manage::bridges::{BridgeQueue, Lookahead};
 pub use manage::by_client_id::IndexedRow;
 pub use manage::explain::{AccessRequest, Explanation};

@@ -53,6 +53,7 @@ pub use subscriptions::{Ended, Granted, Requested};
 pub use timeouts::Due;
 pub use will::Will;
 
+pub use crate::compat::in_session::*;
 use inbound::Inbound;
 use outbound::Outbound;
 use subscriptions::Subscriptions;

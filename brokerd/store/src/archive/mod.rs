@@ -20,6 +20,7 @@ pub use export::{ExportChunk, PartRequest, export};
 pub use identities::{Identity, export_identities, identities};
 pub use skipped::{Skipped, SkippedPart};
 
+pub use crate::compat::in_archive::*;
 use crate::error::StoreError;
 use crate::format::DecodeError;
 

@@ -1,5 +1,6 @@
 //! Data for the management API.
 
+pub use crate::compat::in_worker_manage_view::*;
 use std::sync::Arc;
 
 /// A row of `brokerctl clients`.
