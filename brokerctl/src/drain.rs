@@ -37,14 +37,14 @@ pub(crate) struct NodeReports {
 
 impl NodeReports {
     pub(crate) async fn gather(api: &mut Api) -> Result<Self, Failure> {
-        let here = api.local_name().await?;
+        let local = api.local_name().await?;
         let gathered = api.gather_from_all(Question::Sight(Nothing {})).await?;
-        let silent = gathered.silent().to_vec();
+        let unresponsive = gathered.silent().to_vec();
         let sight = |(name, answer)| match answer {
             Answer::Sight(sight) => Some((name, sight)),
             _ => None,
         };
-        Ok(Self { local: here, nodes: gathered.answers.into_iter().filter_map(sight).collect(), unresponsive: silent })
+        Ok(Self { local, nodes: gathered.answers.into_iter().filter_map(sight).collect(), unresponsive })
     }
 
     pub(crate) fn ensure_complete(&self) -> Result<(), Failure> {

@@ -49,7 +49,8 @@ pub(crate) struct Writer<'a> {
 
 impl<'a> Writer<'a> {
     pub(crate) fn new(out: &'a mut dyn Write, columns: &[&str], Layout { has_header, width, is_csv }: Layout) -> Self {
-        let (widths, least) = (vec![0; columns.len()], columns.iter().map(|name| name.len().max(MIN_WIDTH)).collect());
+        let (widths, min_widths) =
+            (vec![0; columns.len()], columns.iter().map(|name| name.len().max(MIN_WIDTH)).collect());
         let columns: Vec<String> = columns.iter().map(|name| (*name).to_owned()).collect();
         let (essential, rows) = (columns.clone(), Vec::new());
         Self {
@@ -61,7 +62,7 @@ impl<'a> Writer<'a> {
             essential,
             shown: None,
             widths,
-            min_widths: least,
+            min_widths,
             rows,
         }
     }

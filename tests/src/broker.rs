@@ -21,14 +21,14 @@ impl Broker {
         let count = COUNT.fetch_add(1, Ordering::Relaxed);
         let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
         // All tests share an external broker, so each test adds a unique prefix to its topics and client ids.
-        let mark = format!("{:x}{count:x}", now.as_nanos() as u64 & 0xff_ffff_ffff);
+        let prefix = format!("{:x}{count:x}", now.as_nanos() as u64 & 0xff_ffff_ffff);
         if let Ok(named) = std::env::var("BROKERD_TEST_BROKER") {
             let address = named.to_socket_addrs().ok().and_then(|mut found| found.next());
             let address = address.unwrap_or_else(|| panic!("BROKERD_TEST_BROKER={named} is no address"));
-            return Self { address, node: None, prefix: mark };
+            return Self { address, node: None, prefix };
         }
         let node = Node::start(NodeOptions::single("n1")).await;
-        Self { address: node.mqtt(), node: Some(node), prefix: mark }
+        Self { address: node.mqtt(), node: Some(node), prefix }
     }
 
     #[must_use]

@@ -63,14 +63,14 @@ impl Service {
         let (address, says) = (listener.local_addr().expect("an address"), Arc::new(says) as Arc<Handler>);
         let connections = Arc::new(AtomicUsize::new(0));
         let counted = connections.clone();
-        let serving = tokio::spawn(async move {
+        let task = tokio::spawn(async move {
             let mut answering = JoinSet::new(); // ends with this task
             while let Ok((stream, _)) = listener.accept().await {
                 counted.fetch_add(1, Ordering::Relaxed);
                 answering.spawn(serve(stream, says.clone()));
             }
         });
-        Self { address, task: serving, connections }
+        Self { address, task, connections }
     }
 
     #[must_use]
@@ -84,8 +84,8 @@ impl Service {
     }
 
     pub async fn stop(self) {
-        let Self { task: serving, .. } = &self;
-        serving.abort();
+        let Self { task, .. } = &self;
+        task.abort();
         while TcpStream::connect(self.address).await.is_ok() {
             tokio::task::yield_now().await;
         }
@@ -100,8 +100,8 @@ impl Drop for Service {
 
 async fn serve(mut stream: TcpStream, says: Arc<Handler>) -> Option<()> {
     loop {
-        let ((head, body), (answer, answered)) = (read_request(&mut stream).await?, oneshot::channel());
-        says(Request { head, body, reply_tx: answer });
+        let ((head, body), (reply_tx, answered)) = (read_request(&mut stream).await?, oneshot::channel());
+        says(Request { head, body, reply_tx });
         let (status, said) = answered.await.ok()?;
         let answer = format!("HTTP/1.1 {status} Said\r\nContent-Length: {}\r\n\r\n{said}", said.len());
         stream.write_all(answer.as_bytes()).await.ok()?;

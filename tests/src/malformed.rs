@@ -38,8 +38,8 @@ impl Cases {
 
     /// Adds a case that must be refused with exactly this CONNACK code in any version.
     fn add_refusal(&mut self, what: &str, bytes: Vec<u8>, code: u8) {
-        let what = format!("{:?}: {what}", self.version);
-        self.cases.push(Case { name: what, version: self.version, bytes, reasons: vec![code] });
+        let name = format!("{:?}: {what}", self.version);
+        self.cases.push(Case { name, version: self.version, bytes, reasons: vec![code] });
     }
 
     /// A body with empty properties after `before`, if the version has properties.
@@ -269,8 +269,8 @@ fn connect_flags(table: &mut Cases) {
     let mut named = Connect::new(version, "bad").encode();
     // The broker does not know the version yet, so it cannot answer.
     let flagged = [&[0x12], &named[1..]].concat();
-    let what = format!("{version:?}: CONNECT with flags in its header");
-    table.cases.push(Case { name: what, version, bytes: flagged, reasons: vec![] });
+    let name = format!("{version:?}: CONNECT with flags in its header");
+    table.cases.push(Case { name, version, bytes: flagged, reasons: vec![] });
     table.add("CONNECT with the reserved flag", with_flags(version, 0x03, &id), EITHER);
     table.add("CONNECT with will QoS but no will", with_flags(version, 0x0a, &id), EITHER);
     table.add("CONNECT with will retain but no will", with_flags(version, 0x22, &id), EITHER);

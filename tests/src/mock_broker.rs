@@ -33,8 +33,8 @@ impl MockBroker {
 
     /// Sets another timeout for the next connection, such as for a node that restarts.
     #[must_use]
-    pub fn timeout(self, patience: Duration) -> Self {
-        Self { timeout: patience, ..self }
+    pub fn timeout(self, timeout: Duration) -> Self {
+        Self { timeout, ..self }
     }
 
     #[must_use]

@@ -42,9 +42,9 @@ impl Raw {
     }
 
     fn new(stream: TcpStream, version: Version) -> Self {
-        let (bytes, inbox) = (vec![], VecDeque::new());
-        let (patience, most, reason_string) = (MAX_WAIT, usize::MAX, None);
-        Self { stream, version, buffer: bytes, inbox, last_id: 0, timeout: patience, max_size: most, reason_string }
+        let (buffer, inbox) = (vec![], VecDeque::new());
+        let (timeout, max_size, reason_string) = (MAX_WAIT, usize::MAX, None);
+        Self { stream, version, buffer, inbox, last_id: 0, timeout, max_size, reason_string }
     }
 
     /// Connects. Panics unless the broker accepts.

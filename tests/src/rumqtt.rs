@@ -60,8 +60,8 @@ impl ClientV4 {
         options.set_clean_session(clean);
         options.set_inflight(16); // mosquitto 2.0.11 miscounts above its own limit of 20
         let (client, mut event_loop) = AsyncClient::new(options, 64);
-        let (seen_tx, seen_rx) = mpsc::channel(1024);
-        let turning = tokio::spawn(async move {
+        let (seen_tx, event_rx) = mpsc::channel(1024);
+        let task = tokio::spawn(async move {
             loop {
                 let polled = event_loop.poll().await;
                 let is_end = polled.is_err();
@@ -72,7 +72,7 @@ impl ClientV4 {
                 }
             }
         });
-        let mut events = Events { event_rx: seen_rx, task: turning };
+        let mut events = Events { event_rx, task };
         let session_present = expect_connack(&events.next().await);
         (Self { client, events }, session_present)
     }
@@ -94,8 +94,8 @@ impl ClientV5 {
         options.set_clean_start(clean);
         options.set_session_expiry_interval((!clean).then_some(3600));
         let (client, mut event_loop) = v5::AsyncClient::new(options, 64);
-        let (seen_tx, seen_rx) = mpsc::channel(1024);
-        let turning = tokio::spawn(async move {
+        let (seen_tx, event_rx) = mpsc::channel(1024);
+        let task = tokio::spawn(async move {
             loop {
                 let polled = event_loop.poll().await;
                 let is_end = polled.is_err();
@@ -106,7 +106,7 @@ impl ClientV5 {
                 }
             }
         });
-        let mut events = Events { event_rx: seen_rx, task: turning };
+        let mut events = Events { event_rx, task };
         let session_present = expect_connack(&events.next().await);
         (Self { client, events }, session_present)
     }

@@ -83,8 +83,8 @@ impl Webhook {
 
     /// Sets another timeout for requests, such as for a node that restarts.
     #[must_use]
-    pub fn timeout(self, patience: std::time::Duration) -> Self {
-        Self { timeout: patience, ..self }
+    pub fn timeout(self, timeout: std::time::Duration) -> Self {
+        Self { timeout, ..self }
     }
 
     #[must_use]

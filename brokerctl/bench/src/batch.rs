@@ -158,32 +158,14 @@ impl Batch<'_> {
 }
 
 impl<'a, 'b> Runner<'a, 'b> {
-    fn new(visits: &'a Batch<'b>, errand: &'a mut dyn Script) -> Self {
+    fn new(batch: &'a Batch<'b>, script: &'a mut dyn Script) -> Self {
         let from = now();
-        let limits = if visits.disconnects { vec![] } else { vec![u16::MAX; visits.count] };
+        let receive_max = if batch.disconnects { vec![] } else { vec![u16::MAX; batch.count] };
         let connect = Durations::new();
-        let visited = BatchResult {
-            connect,
-            done: 0,
-            failed: 0,
-            timed_out: 0,
-            from,
-            to: from,
-            p99_done_at: from,
-            receive_max: limits,
-        };
-        let (slots, free, again) = (vec![], vec![], vec![]);
-        Self {
-            batch: visits,
-            script: errand,
-            slots,
-            free,
-            to_retry: again,
-            opened: 0,
-            active: 0,
-            result: visited,
-            failure: None,
-        }
+        let result =
+            BatchResult { connect, done: 0, failed: 0, timed_out: 0, from, to: from, p99_done_at: from, receive_max };
+        let (slots, free, to_retry) = (vec![], vec![], vec![]);
+        Self { batch, script, slots, free, to_retry, opened: 0, active: 0, result, failure: None }
     }
 
     fn close_timed_out(&mut self, fleet: &mut Fleet, time: u64) {

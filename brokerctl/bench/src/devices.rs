@@ -80,17 +80,17 @@ pub(crate) struct Devices {
 }
 
 impl Devices {
-    pub(crate) fn new(place: &Target, which: DeviceRange, keep: SessionMode, window: usize) -> Self {
+    pub(crate) fn new(place: &Target, range: DeviceRange, keep: SessionMode, window: usize) -> Self {
         let device = Device { phase: Phase::Offline, attempts: 0, since: 0, lost_at: 0 };
         Self {
             dial: place.any.clone(),
             name: place.name.clone(),
-            range: which,
+            range,
             keep,
             window,
             timeout: place.timeout.as_nanos() as u64,
-            devices: vec![device; which.count],
-            offline: (0..which.count).map(|at| (0, at)).collect(),
+            devices: vec![device; range.count],
+            offline: (0..range.count).map(|at| (0, at)).collect(),
             connecting: 0,
             last_sweep: 0,
             ready: 0,

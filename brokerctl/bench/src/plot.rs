@@ -68,22 +68,14 @@ impl Plot {
         let mut top = 50.0;
         if !self.curves.is_empty() {
             let marks = ["0", "90", "99", "99.9", "99.99"].iter().enumerate();
-            let marks = marks.map(|(nines, text)| (nines as f64, (*text).to_owned())).collect();
-            draw_chart(
-                &mut body,
-                &Axes { top, y_label: "microseconds", x_label: "percentile", ticks: marks },
-                &self.curves,
-            );
+            let ticks = marks.map(|(nines, text)| (nines as f64, (*text).to_owned())).collect();
+            draw_chart(&mut body, &Axes { top, y_label: "microseconds", x_label: "percentile", ticks }, &self.curves);
             top += HEIGHT + SPACING;
         }
-        for (label, line) in &self.lines {
+        for (y_label, line) in &self.lines {
             let end = line.points.last().map_or(1.0, |point| point.0).max(0.001);
             let marks = (0..=4).map(|part| end * f64::from(part) / 4.0).map(|at| (at, format!("{at:.1}"))).collect();
-            draw_chart(
-                &mut body,
-                &Axes { top, y_label: label, x_label: "seconds", ticks: marks },
-                std::slice::from_ref(line),
-            );
+            draw_chart(&mut body, &Axes { top, y_label, x_label: "seconds", ticks: marks }, std::slice::from_ref(line));
             top += HEIGHT + SPACING;
         }
         let (width, title) = (LEFT + WIDTH + 30.0, &self.title);

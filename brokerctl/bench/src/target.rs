@@ -95,7 +95,7 @@ impl TargetArgs {
         if self.mqtt == Protocol::V5 { Version::V5 } else { Version::V311 }
     }
 
-    pub(crate) fn resolve(&self, name: &str, patience: Duration) -> Result<Target, Failure> {
+    pub(crate) fn resolve(&self, name: &str, timeout: Duration) -> Result<Target, Failure> {
         let resolve = |names: &[String]| names.iter().map(|name| resolve(name)).collect::<Result<Vec<_>, _>>();
         let targets = resolve(&self.target)?;
         let or_all = |given: Vec<_>| if given.is_empty() { targets.clone() } else { given };
@@ -113,7 +113,7 @@ impl TargetArgs {
             pids: self.pid.clone(),
             threads: self.threads.into(),
             name: self.name.clone().unwrap_or_else(|| name.to_owned()),
-            timeout: patience,
+            timeout,
         })
     }
 
@@ -136,9 +136,9 @@ impl TargetArgs {
 }
 
 impl Target {
-    pub(crate) const fn batch<'a>(&self, dials: &'a [Dialer], ids: &'a str, first: usize, count: usize) -> Batch<'a> {
+    pub(crate) const fn batch<'a>(&self, dialers: &'a [Dialer], ids: &'a str, first: usize, count: usize) -> Batch<'a> {
         Batch {
-            dialers: dials,
+            dialers,
             ids,
             keep: SessionMode::Clean,
             first,

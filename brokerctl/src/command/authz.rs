@@ -7,7 +7,7 @@ use std::net::IpAddr;
 use clap::{Subcommand, ValueEnum};
 use proto::admin::node_answer::Answer;
 use proto::admin::node_question::Question;
-use proto::admin::{Authz as Explained, AuthzQuestion, QueryAccess, QueryDecision, query_reply, query_request};
+use proto::admin::{Authz as AuthzResult, AuthzQuestion, QueryAccess, QueryDecision, query_reply, query_request};
 use serde::Serialize;
 
 use super::auth::Auth;
@@ -165,7 +165,7 @@ impl Authz {
     }
 }
 
-fn document<'a>(explained: &'a Explained, decision: &'a QueryDecision) -> Document<'a> {
+fn document<'a>(explained: &'a AuthzResult, decision: &'a QueryDecision) -> Document<'a> {
     let some = |text| Some(text).filter(|text: &&str| !text.is_empty());
     Document {
         allowed: explained.allowed,
@@ -188,8 +188,8 @@ fn document<'a>(explained: &'a Explained, decision: &'a QueryDecision) -> Docume
     }
 }
 
-fn describe_decision(explained: &Explained) -> String {
-    let Explained { allowed, rule, number, file, group, why, rules_of, .. } = explained;
+fn describe_decision(explained: &AuthzResult) -> String {
+    let AuthzResult { allowed, rule, number, file, group, why, rules_of, .. } = explained;
     let answer = if *allowed { "allowed" } else { "denied" };
     match rules_of.as_str() {
         "" => {}
@@ -207,19 +207,19 @@ fn describe_decision(explained: &Explained) -> String {
 
 #[test]
 fn deciding_rule_is_shown_with_location() {
-    let by = |file: &str, group: &str| Explained {
+    let by = |file: &str, group: &str| AuthzResult {
         rule: "deny all publish a".into(),
         number: 3,
         file: file.into(),
         group: group.into(),
-        ..Explained::default()
+        ..AuthzResult::default()
     };
     assert_eq!(describe_decision(&by("acl.conf", "")), "denied: acl.conf:3: deny all publish a");
     assert_eq!(describe_decision(&by("", "sensors")), "denied: group sensors, rule 3: deny all publish a");
     assert_eq!(describe_decision(&by("", "")), "denied: rule 3 of the user: deny all publish a");
-    let of = |rules_of: &str| describe_decision(&Explained { rules_of: rules_of.into(), ..by("", "") });
+    let of = |rules_of: &str| describe_decision(&AuthzResult { rules_of: rules_of.into(), ..by("", "") });
     assert_eq!(of("client"), "denied: rule 3 of the client id: deny all publish a");
     assert_eq!(of("all"), "denied: rule 3 for all: deny all publish a");
-    let free = Explained { allowed: true, why: "there are no rules".into(), ..Explained::default() };
+    let free = AuthzResult { allowed: true, why: "there are no rules".into(), ..AuthzResult::default() };
     assert_eq!(describe_decision(&free), "allowed: there are no rules");
 }

@@ -1,5 +1,5 @@
 use clap::Subcommand;
-use proto::admin::listener_order::What as Order;
+use proto::admin::listener_order::What as ListenerAction;
 use proto::admin::node_answer::Answer;
 use proto::admin::node_question::Question;
 use proto::admin::{ListenerOrder, Nothing};
@@ -81,12 +81,12 @@ impl Listeners {
         match self.what {
             None => list(session, &self.selection).await,
             Some(Action::List(selection)) => list(session, &selection).await,
-            Some(Action::Start(id)) => send_order(session, id, Order::Start, None).await,
+            Some(Action::Start(id)) => send_order(session, id, ListenerAction::Start, None).await,
             Some(Action::Enable { id, yes }) => enable(session, id, yes).await,
             Some(Action::Disable(id)) => enable(session, id, false).await,
-            Some(Action::Stop(id)) => send_order(session, id, Order::Stop, None).await,
-            Some(Action::Restart(id)) => send_order(session, id, Order::Restart, None).await,
-            Some(Action::Drain(id)) => send_order(session, id, Order::Drain, None).await,
+            Some(Action::Stop(id)) => send_order(session, id, ListenerAction::Stop, None).await,
+            Some(Action::Restart(id)) => send_order(session, id, ListenerAction::Restart, None).await,
+            Some(Action::Drain(id)) => send_order(session, id, ListenerAction::Drain, None).await,
         }
     }
 
@@ -104,8 +104,8 @@ async fn enable(session: &mut Session<'_>, id: Id, yes: bool) -> Result<(), Fail
     // `start` and `stop` fail if the listener is already in that state, as in `emqx_ctl`: scripts rely on it. `enable`
     // succeeds.
     let (what, is_so, said) = match yes {
-        true => (Order::Start, "already_started", "is already running"),
-        false => (Order::Stop, "not_started", "is already stopped"),
+        true => (ListenerAction::Start, "already_started", "is already running"),
+        false => (ListenerAction::Stop, "not_started", "is already stopped"),
     };
     send_order(session, id, what, Some((is_so, said))).await?;
     Ok(writeln!(session.err, "this lasts until the node restarts: for a permanent change, edit its configuration")?)
@@ -115,15 +115,15 @@ async fn enable(session: &mut Session<'_>, id: Id, yes: bool) -> Result<(), Fail
 async fn send_order(
     session: &mut Session<'_>,
     Id { id }: Id,
-    what: Order,
+    what: ListenerAction,
     is_so: Option<(&str, &str)>,
 ) -> Result<(), Failure> {
     let id = id.strip_prefix("ssl:").map_or_else(|| id.clone(), |name| format!("tls:{name}"));
     let (verb, done) = match what {
-        Order::Stop => ("stop", "Stop"),
-        Order::Restart => ("restart", "Restarted"),
-        Order::Drain => ("drain", "Drained"),
-        Order::Start | Order::None => ("start", "Started"),
+        ListenerAction::Stop => ("stop", "Stop"),
+        ListenerAction::Restart => ("restart", "Restarted"),
+        ListenerAction::Drain => ("drain", "Drained"),
+        ListenerAction::Start | ListenerAction::None => ("start", "Started"),
     };
     let mut api = Api::connect(&session.global).await?;
     let question = Question::Listener(ListenerOrder { id: id.clone(), what: what.into() });

@@ -40,10 +40,10 @@ pub(super) struct Listing<'a, R: 'static> {
 
 impl<'a, R: Rows> Listing<'a, R> {
     /// `page` is the number of rows before the page, in the order of the one node that is asked.
-    pub(super) const fn new(plan: &'a Plan<R>, limit: u64, page: Option<u64>, known: Option<HashSet<u64>>) -> Self {
+    pub(super) const fn new(plan: &'a Plan<R>, limit: u64, page: Option<u64>, listed: Option<HashSet<u64>>) -> Self {
         let is_ordered = page.is_some() && !plan.is_sorted;
         let skip = if let Some(skip) = page { skip } else { 0 };
-        Self { plan, limit, is_ordered, skip, skipped: 0, total: 0, seen: 0, printed: 0, exists: false, listed: known }
+        Self { plan, limit, is_ordered, skip, skipped: 0, total: 0, seen: 0, printed: 0, exists: false, listed }
     }
 
     fn filter_page(&mut self, node: &str, answer: NodeAnswer) -> Vec<Row<R>> {

@@ -40,7 +40,7 @@ impl<'a, R> Sink<'a, R> {
             (false, false) => list.columns.iter().collect(),
         };
         let out = &mut *session.out;
-        let to = if is_table {
+        let output = if is_table {
             let headers: Vec<String> = columns.iter().map(|column| column.name.to_uppercase()).collect();
             let headers: Vec<&str> = headers.iter().map(String::as_str).collect();
             // Requested columns are printed in full.
@@ -51,7 +51,7 @@ impl<'a, R> Sink<'a, R> {
         } else {
             Output::Json { out, is_first: true }
         };
-        Ok(Self { columns, output: to })
+        Ok(Self { columns, output })
     }
 
     pub(super) fn push(&mut self, node: &str, row: &R) -> Result<(), Failure> {

@@ -143,8 +143,8 @@ mod tests {
             };
             (nodes[number as usize % 2].clone(), client)
         });
-        let sorted = |most| {
-            let mut sorter = Sorter { max_bytes: most, ..Sorter::new(&order) };
+        let sorted = |max_bytes| {
+            let mut sorter = Sorter { max_bytes, ..Sorter::new(&order) };
             rows.clone().for_each(|row| sorter.push(row).unwrap());
             let runs = sorter.runs.len();
             (runs, sorter.sorted().unwrap().map(Result::unwrap).collect::<Vec<_>>())

@@ -136,15 +136,10 @@ impl ClockGap {
     /// calendar is the wall clock, and so is behind too.
     #[must_use]
     pub fn find(before: Option<(UnixMillis, UnixMillis)>, is_shared: bool) -> Option<Self> {
-        let ((_, then), now) = (before?, wall_millis());
-        let counted = if is_shared { now } else { then };
-        let is_behind = now.saturating_add(TOLERANCE_MS) < then;
-        is_behind.then(|| Self {
-            saved_wall: then,
-            counted_until: counted,
-            found_at: Instant::now(),
-            is_open: AtomicBool::new(true),
-        })
+        let ((_, saved_wall), now) = (before?, wall_millis());
+        let counted_until = if is_shared { now } else { saved_wall };
+        let is_behind = now.saturating_add(TOLERANCE_MS) < saved_wall;
+        is_behind.then(|| Self { saved_wall, counted_until, found_at: Instant::now(), is_open: AtomicBool::new(true) })
     }
 
     /// The wall clock, or its earliest possible correct value. This is saved with the calendar.

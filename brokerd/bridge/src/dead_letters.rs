@@ -54,8 +54,8 @@ pub(crate) struct DeadLetters {
 }
 
 impl DeadLetters {
-    pub(crate) fn new(limit: usize, refuses: bool) -> Self {
-        Self { max_bytes: limit, refuses_when_full: refuses, ..Self::default() }
+    pub(crate) fn new(max_bytes: usize, refuses_when_full: bool) -> Self {
+        Self { max_bytes, refuses_when_full, ..Self::default() }
     }
 
     pub(crate) fn close(&mut self) {

@@ -52,21 +52,22 @@ impl Subscriptions {
         let lines = || settings.lines.iter().filter(|line| line.comes_in);
         let mut all: Vec<Subscription> = Vec::new();
         for line in lines() {
-            let (filter, plain) = (line.remote_subscription(), line.there.filter.clone());
-            let near = || lines().filter(|other| overlap(&other.there.filter, &plain));
+            let (filter, plain_filter) = (line.remote_subscription(), line.there.filter.clone());
+            let near = || lines().filter(|other| overlap(&other.there.filter, &plain_filter));
             let add = |seed, it: &BridgeTopic| {
                 xxh3_64_with_seed(format!("{}\0{}\0{}", it.here.filter, it.there.filter, it.qos as u8).as_bytes(), seed)
             };
             let fingerprint = near().fold(settings.target, add) as u32 >> 5 | 1 << 27;
-            let qos = near().filter(|it| covers(&plain, &it.there.filter)).map(|it| it.qos).max().unwrap_or(line.qos);
-            let is_both = settings.lines.iter().any(|out| out.goes_out && overlap(&out.there.filter, &plain));
+            let qos =
+                near().filter(|it| covers(&plain_filter, &it.there.filter)).map(|it| it.qos).max().unwrap_or(line.qos);
+            let is_two_way = settings.lines.iter().any(|out| out.goes_out && overlap(&out.there.filter, &plain_filter));
             if all.iter().all(|known| known.filter != filter) {
                 let state = State::Pending;
                 all.push(Subscription {
                     filter,
-                    plain_filter: plain,
+                    plain_filter,
                     qos,
-                    is_two_way: is_both,
+                    is_two_way,
                     fingerprint,
                     is_recorded: false,
                     state,
@@ -171,8 +172,8 @@ impl Subscriptions {
 
     pub(crate) fn retry_refused(&mut self, now: Time) {
         for one in &mut self.all {
-            if let State::Refused { retry_at: again_at, .. } = &mut one.state {
-                *again_at = now;
+            if let State::Refused { retry_at, .. } = &mut one.state {
+                *retry_at = now;
             }
         }
     }
@@ -188,7 +189,7 @@ impl Subscriptions {
 
     pub(crate) fn deadline(&self, now: Time) -> Option<Time> {
         let again = |one: &Subscription| {
-            if let State::Refused { retry_at: again_at, .. } = one.state { Some(again_at) } else { None }
+            if let State::Refused { retry_at, .. } = one.state { Some(retry_at) } else { None }
         };
         self.all.iter().filter_map(again).filter(|at| *at > now).min()
     }
@@ -210,7 +211,7 @@ impl Subscription {
     fn is_due(&self, now: Time) -> bool {
         match &self.state {
             State::Pending => true,
-            State::Refused { retry_at: again_at, .. } => now >= *again_at,
+            State::Refused { retry_at, .. } => now >= *retry_at,
             State::Granted | State::Covered => false,
         }
     }

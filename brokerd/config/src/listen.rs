@@ -12,8 +12,8 @@ pub struct Listen {
 
 impl Listen {
     pub(super) fn parse(text: &str) -> Option<Self> {
-        let first = super::notation::parse_address(text)?;
-        Some(Self { primary: first, is_localhost: text.starts_with("localhost:") })
+        let primary = super::notation::parse_address(text)?;
+        Some(Self { primary, is_localhost: text.starts_with("localhost:") })
     }
 
     /// The address. For `localhost`, this is the IPv4 address.
@@ -48,8 +48,8 @@ impl Listen {
 }
 
 impl From<SocketAddr> for Listen {
-    fn from(first: SocketAddr) -> Self {
-        Self { primary: first, is_localhost: false }
+    fn from(primary: SocketAddr) -> Self {
+        Self { primary, is_localhost: false }
     }
 }
 

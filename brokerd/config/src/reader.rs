@@ -33,8 +33,8 @@ pub(super) struct Reader {
 impl Reader {
     pub(super) fn new(entries: Entries, problems: Vec<Problem>) -> Self {
         let is_broken = problems.iter().any(|problem| matches!(problem.source, Source::File { .. }));
-        let only = is_broken.then_some(problems.len());
-        Self { entries, known: BTreeMap::new(), problems, max_problems: only, warnings: Vec::new() }
+        let max_problems = is_broken.then_some(problems.len());
+        Self { entries, known: BTreeMap::new(), problems, max_problems, warnings: Vec::new() }
     }
 
     pub(super) fn into_problems(mut self) -> Vec<Problem> {

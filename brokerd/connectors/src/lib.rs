@@ -108,15 +108,9 @@ impl Bridges {
             (workers.clone(), Listener::of_bridges(), Mutex::new(Limits::new(&config.mqtt)));
         let shared =
             Arc::new(Shared { node: config.node.name.clone(), workers, retained, time, listener, is_here, limits });
-        let of_events = Bridge::of_events(config.mqtt.presence);
+        let event_bridge = Bridge::of_events(config.mqtt.presence);
         let configured = Configured::Pending(Box::new(config.clone())).into();
-        Arc::new(Self {
-            shared,
-            thread: OnceLock::new(),
-            running: Mutex::default(),
-            configured,
-            event_bridge: of_events,
-        })
+        Arc::new(Self { shared, thread: OnceLock::new(), running: Mutex::default(), configured, event_bridge })
     }
 
     /// The files that a bridge could not use, for `--check-config`. A running bridge reads them again for each
@@ -201,14 +195,14 @@ impl Bridges {
             target: target_id(bridge),
         };
         let (bridge, stop, task) = (Arc::new(bridge.clone()), CancellationToken::new(), TaskTracker::new());
-        let (sender, orders) = mpsc::channel(MAX_COMMANDS);
+        let (sender, commands) = mpsc::channel(MAX_COMMANDS);
         let shared = self.shared.clone();
         let runner = Runner {
             bridge: bridge.clone(),
             settings: settings.clone(),
             shared,
             status: status.clone(),
-            commands: orders,
+            commands,
             stop: stop.clone(),
         };
         match self.thread() {

@@ -72,7 +72,7 @@ impl From<ConnectError> for Failure {
 impl Link {
     /// Sends CONNECT and waits for CONNACK. The caller sets a deadline.
     pub(super) async fn open(
-        who: &'static str,
+        peer_name: &'static str,
         mut stream: Box<dyn Stream>,
         connect: &ConnectOut<'_>,
     ) -> Result<Self, ConnectError> {
@@ -82,7 +82,7 @@ impl Link {
             return Err(wrong("client id, user name or password has more than 65535 bytes".into()));
         }
         let closed = |how: String| {
-            ConnectError::Closed(Failure::later(format!("{who} closed the connection before CONNACK{how}")))
+            ConnectError::Closed(Failure::later(format!("{peer_name} closed the connection before CONNACK{how}")))
         };
         let broken = |error: io::Error| closed(format!(": {error}"));
         stream.write_all(&output).await.map_err(broken)?;
@@ -95,19 +95,19 @@ impl Link {
             match client::frame_of_server(&input, &PROTOCOL_LIMITS) {
                 Ok(Framed::Packet { len }) => break len,
                 Ok(Framed::Incomplete { .. }) if input.len() < MAX_CONNACK_SIZE => {}
-                _ => return Err(wrong(format!("{who} does not answer in MQTT: check address and port"))),
+                _ => return Err(wrong(format!("{peer_name} does not answer in MQTT: check address and port"))),
             }
         };
         let terms = match client::decode_of_server(connect.version, &input[..len], &PROTOCOL_LIMITS) {
             Ok(ServerPacket::ConnAck(terms)) if terms.code == 0 => Connected { reason_string: None, ..terms },
-            Ok(ServerPacket::ConnAck(terms)) => return Err(connack_error(who, connect.version, &terms)),
-            Ok(_) => return Err(wrong(format!("{who} sent another packet before CONNACK"))),
-            Err(violation) => return Err(wrong(format!("{who} sent an invalid CONNACK: {violation}"))),
+            Ok(ServerPacket::ConnAck(terms)) => return Err(connack_error(peer_name, connect.version, &terms)),
+            Ok(_) => return Err(wrong(format!("{peer_name} sent another packet before CONNACK"))),
+            Err(violation) => return Err(wrong(format!("{peer_name} sent an invalid CONNACK: {violation}"))),
         };
         input.advance(len);
         let ((reader, writer), now) = (tokio::io::split(stream), Instant::now());
         Ok(Self {
-            peer_name: who,
+            peer_name,
             version: connect.version,
             ping_after: Duration::from_secs(terms.server_keep_alive.unwrap_or(connect.keep_alive).into()) / 2,
             terms,
@@ -144,8 +144,8 @@ impl Link {
     /// # Errors
     /// The server has ended the connection, or violates the protocol.
     pub(super) fn packets(&mut self, mut takes: impl FnMut(ServerPacket<'_>) -> bool) -> Result<bool, Failure> {
-        let (who, mut at) = (self.peer_name, 0);
-        let invalid = |violation| Failure::later(format!("{who} sent an invalid packet: {violation}"));
+        let (peer_name, mut at) = (self.peer_name, 0);
+        let invalid = |violation| Failure::later(format!("{peer_name} sent an invalid packet: {violation}"));
         self.is_paused = false;
         while let Framed::Packet { len } =
             client::frame_of_server(&self.input[at..], &PROTOCOL_LIMITS).map_err(invalid)?
@@ -153,7 +153,7 @@ impl Link {
             match client::decode_of_server(self.version, &self.input[at..at + len], &PROTOCOL_LIMITS)
                 .map_err(invalid)?
             {
-                ServerPacket::Disconnect(code, text) => return Err(disconnect_failure(who, code, text)),
+                ServerPacket::Disconnect(code, text) => return Err(disconnect_failure(peer_name, code, text)),
                 packet => self.is_paused = !takes(packet),
             }
             if self.is_paused {
@@ -167,30 +167,20 @@ impl Link {
 
     /// Reads or writes once. Nothing is lost if the future is dropped.
     pub(super) async fn exchange(&mut self) -> Result<(), Failure> {
-        let Self {
-            peer_name: who,
-            reader,
-            writer,
-            input,
-            output,
-            output_pos: taken,
-            is_flushed,
-            is_paused: is_held,
-            ..
-        } = self;
+        let Self { peer_name, reader, writer, input, output, output_pos, is_flushed, is_paused, .. } = self;
         let has_output = !output.is_empty() || !*is_flushed;
-        input.reserve(if *is_held { 0 } else { READ_SIZE });
+        input.reserve(if *is_paused { 0 } else { READ_SIZE });
         let done = tokio::select! {
-            read = reader.read_buf(input), if !*is_held => {
+            read = reader.read_buf(input), if !*is_paused => {
                 self.read_at = Instant::now();
                 read.map(|bytes| bytes > 0)
             }
-            written = write(writer, &output[*taken..]), if has_output => written.map(|bytes| {
+            written = write(writer, &output[*output_pos..]), if has_output => written.map(|bytes| {
                 *is_flushed = output.is_empty();
-                (*taken, self.written, self.written_at) = (*taken + bytes, self.written + bytes as u64, Instant::now());
+                (*output_pos, self.written, self.written_at) = (*output_pos + bytes, self.written + bytes as u64, Instant::now());
                 // Moving the rest after each write would take quadratic time for a large message.
-                if *taken * 2 >= output.len() {
-                    output.drain(..std::mem::take(taken));
+                if *output_pos * 2 >= output.len() {
+                    output.drain(..std::mem::take(output_pos));
                 }
                 bytes > 0 || *is_flushed
             }),
@@ -198,10 +188,10 @@ impl Link {
         };
         match done {
             Ok(true) => Ok(()),
-            Ok(false) => Err(Failure::new(Kind::Unclear, format!("{who} closed the connection"))),
+            Ok(false) => Err(Failure::new(Kind::Unclear, format!("{peer_name} closed the connection"))),
             Err(error) => {
                 let kind = if error.kind() == io::ErrorKind::TimedOut { Kind::Later(None) } else { Kind::Unclear };
-                Err(Failure::new(kind, format!("the connection to {who} broke: {error}")))
+                Err(Failure::new(kind, format!("the connection to {peer_name} broke: {error}")))
             }
         }
     }
@@ -248,7 +238,7 @@ pub(super) fn message_of(publish: &Publish<'_>, now: Time) -> Message {
 }
 
 /// Describes a DISCONNECT from a server.
-fn disconnect_failure(who: &str, code: u8, text: Option<&str>) -> Failure {
+fn disconnect_failure(peer_name: &str, code: u8, text: Option<&str>) -> Failure {
     let reason = ReasonCode::from_byte(code).unwrap_or(ReasonCode::UnspecifiedError);
     let kind = match code {
         // Malformed, protocol error, not authorized, topic, size, payload, RETAIN, QoS.
@@ -258,16 +248,16 @@ fn disconnect_failure(who: &str, code: u8, text: Option<&str>) -> Failure {
     };
     Failure::new(
         kind,
-        format!("{who} closed the connection: {}", text.map_or_else(|| reason.text().to_owned(), escape_for_log)),
+        format!("{peer_name} closed the connection: {}", text.map_or_else(|| reason.text().to_owned(), escape_for_log)),
     )
 }
 
-fn connack_error(who: &str, version: Version, connected: &Connected<'_>) -> ConnectError {
+fn connack_error(peer_name: &str, version: Version, connected: &Connected<'_>) -> ConnectError {
     let reason = client::connack_reason(version, connected.code);
     let text = connected.reason_string.map_or_else(|| reason.text().to_owned(), escape_for_log);
     let remedy = match reason {
         ReasonCode::UnsupportedProtocolVersion if version == Version::V5 => ": set protocol = \"3.1.1\"",
         _ => "",
     };
-    ConnectError::Refused(reason, Failure::later(format!("{who} refuses the connection: {text}{remedy}")))
+    ConnectError::Refused(reason, Failure::later(format!("{peer_name} refuses the connection: {text}{remedy}")))
 }

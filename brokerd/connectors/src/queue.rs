@@ -96,32 +96,28 @@ struct Subscriptions {
 impl Subscriptions {
     /// Also returns whether the session is on this node.
     async fn read(shared: &Shared, bridge: &Bridge) -> (Self, bool) {
-        let mut lines: BTreeMap<String, Mapping> = BTreeMap::new();
+        let mut mappings: BTreeMap<String, Mapping> = BTreeMap::new();
         for line in bridge.lines().iter().filter(|line| line.goes_out) {
             // Other targets have no retained messages that a new address or prefix could lack.
             let digest = super::digest(&format!("{} {}", super::target_id(bridge), line.there.filter)) as u32;
-            let complete = if bridge.target == Target::Mqtt { digest >> 5 | 1 << 27 } else { 1 };
-            let wanted = Mapping {
-                qos: line.qos.min(Qos::AtLeastOnce),
-                complete_id: complete,
-                identifier: 0,
-                is_replaying: false,
-            };
-            lines.entry(line.here.filter.clone()).or_insert(wanted);
+            let complete_id = if bridge.target == Target::Mqtt { digest >> 5 | 1 << 27 } else { 1 };
+            let wanted =
+                Mapping { qos: line.qos.min(Qos::AtLeastOnce), complete_id, identifier: 0, is_replaying: false };
+            mappings.entry(line.here.filter.clone()).or_insert(wanted);
         }
         let present = shared.workers.subscriptions_of(&bridge.session()).await;
-        let (mut former, mut notes) = (Vec::new(), Vec::new());
+        let (mut obsolete, mut notes) = (Vec::new(), Vec::new());
         for present in present.iter().flatten() {
-            match (present.filter.strip_prefix(BRIDGE_NOTES), lines.get_mut(&*present.filter)) {
+            match (present.filter.strip_prefix(BRIDGE_NOTES), mappings.get_mut(&*present.filter)) {
                 (Some(filter), _) => {
                     notes.push(Note { filter: filter.to_owned(), fingerprint: present.subscription_id })
                 }
                 (None, Some(line)) if present.qos == line.qos as u8 => line.identifier = present.subscription_id,
                 (None, Some(_)) => {}
-                (None, None) => former.push(present.filter.clone()),
+                (None, None) => obsolete.push(present.filter.clone()),
             }
         }
-        (Self { mappings: lines, obsolete: former, notes }, present.is_some())
+        (Self { mappings, obsolete, notes }, present.is_some())
     }
 }
 
@@ -163,11 +159,11 @@ impl Queue {
 
     pub(super) async fn open(shared: &Shared, bridge: &Bridge, window: u16) -> Result<(Self, Vec<Note>), Failure> {
         let link = connect(shared, &bridge.session(), window).await?;
-        let (Subscriptions { mappings: lines, obsolete: former, notes }, _) = Subscriptions::read(shared, bridge).await;
-        let mut queue = Self { link, mappings: lines, pending: <_>::default(), limits: *shared.limits.lock(), window };
+        let (Subscriptions { mappings, obsolete, notes }, _) = Subscriptions::read(shared, bridge).await;
+        let mut queue = Self { link, mappings, pending: <_>::default(), limits: *shared.limits.lock(), window };
         queue.subscribe(RetainHandling::Never, |line| (line.identifier == 0).then_some(INCOMPLETE));
         // Unsubscribe last, so that no message of a changed mapping is missed.
-        for filter in former {
+        for filter in obsolete {
             client::unsubscribe(&mut queue.link.output, Version::V5, MAPPING_PACKET_ID, &[&filter]);
         }
         Ok((queue, notes))

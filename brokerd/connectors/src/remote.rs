@@ -207,14 +207,14 @@ impl Remote {
 
     /// Reports completed writes and received packets to the state machine. Returns whether there were any.
     pub(super) fn feed_packets(&mut self, machine: &mut Machine, now: Time) -> Result<bool, Failure> {
-        let Self { link, inflight: flight, seen, .. } = self;
+        let Self { link, inflight, seen, .. } = self;
         let (written, read_at) = std::mem::replace(seen, (link.written, link.read_at));
         let mut has_news = false;
         if link.written > written {
-            if flight.front().is_some_and(|oldest| oldest.end > written) {
+            if inflight.front().is_some_and(|oldest| oldest.end > written) {
                 machine.progressed();
             }
-            flight.retain(|sent| {
+            inflight.retain(|sent| {
                 let is_done = sent.id.is_none() && sent.end <= link.written;
                 if is_done {
                     machine.answered(&[sent.number], Ok(()));
@@ -238,8 +238,8 @@ impl Remote {
                 }),
                 ServerPacket::Ack(ack) if ack.kind == AckKind::PubRel => machine.released(ack.packet_id),
                 ServerPacket::Ack(ack) => {
-                    let at = flight.iter().position(|sent| sent.id == Some(ack.packet_id));
-                    if let Some(sent) = at.and_then(|at| flight.remove(at)) {
+                    let at = inflight.iter().position(|sent| sent.id == Some(ack.packet_id));
+                    if let Some(sent) = at.and_then(|at| inflight.remove(at)) {
                         machine.answered(&[sent.number], check_ack(&ack));
                     }
                 }

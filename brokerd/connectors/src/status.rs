@@ -80,13 +80,13 @@ impl State {
 
 impl Status {
     pub(super) fn state(&self) -> State {
-        let Inner { state, earlier, current: present, dropped_by_queue, .. } = &*self.0.lock();
-        let Counters { sent, received, refused, dropped } = sum(earlier, present);
+        let Inner { state, earlier, current, dropped_by_queue, .. } = &*self.0.lock();
+        let Counters { sent, received, refused, dropped } = sum(earlier, current);
         State { sent, received, refused, dropped: dropped + dropped_by_queue, ..state.clone() }
     }
 
     pub(super) fn update(&self, bridge: &Bridge, health: Health<'_>, now: Time) {
-        let Inner { state, current: present, logged_at, .. } = &mut *self.0.lock();
+        let Inner { state, current, logged_at, .. } = &mut *self.0.lock();
         let (was_up, name) = (state.phase == Phase::Up, &*bridge.name);
         // The reason changes with the topic of each refused message.
         let may_log = was_up || logged_at.is_none_or(|at| now.since(at) >= LOG_INTERVAL);
@@ -98,7 +98,7 @@ impl Status {
             }
             _ => {}
         }
-        let has_refused = health.counters.refused != present.refused;
+        let has_refused = health.counters.refused != current.refused;
         if has_refused || state.rejected != health.rejected as u64 {
             let last = health.last_rejected.map(|letter| {
                 let way = if letter.direction == Direction::Out { "outgoing" } else { "incoming" };
@@ -114,7 +114,7 @@ impl Status {
             state.refusal = Some((what.clone(), Instant::now()));
         }
         (state.alarm, state.address, state.rejected) = (health.alarm, health.address, health.rejected as u64);
-        (state.is_dead_letter_queue_full, *present) = (health.is_dead_letter_queue_full, health.counters);
+        (state.is_dead_letter_queue_full, *current) = (health.is_dead_letter_queue_full, health.counters);
     }
 
     /// Raises no alarm, because two brokers with bridges to each other are no mistake.
@@ -124,8 +124,8 @@ impl Status {
 
     /// Keeps the counters of a machine that has ended.
     pub(super) fn restart_counting(&self) {
-        let Inner { earlier, current: present, .. } = &mut *self.0.lock();
-        *earlier = sum(earlier, &std::mem::take(present));
+        let Inner { earlier, current, .. } = &mut *self.0.lock();
+        *earlier = sum(earlier, &std::mem::take(current));
     }
 
     /// Records that this node runs the bridge, before the first connection succeeds or fails.

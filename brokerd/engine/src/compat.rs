@@ -16,5 +16,5 @@ pub(crate) mod in_worker {
 }
 
 pub(crate) mod in_worker_manage_view {
-    pub use crate::worker::manage::view::QueueTotals as Held;
+    pub use crate::worker::view::QueueTotals as Held;
 }

@@ -103,12 +103,12 @@ impl Handoff {
     /// Sets a local session aside if a replica of the view has moved messages into it, and returns whether it did. Such
     /// a session is part of that replica, so it is neither loaded nor deleted.
     pub(super) fn park(&self, head: &SessionHead) -> bool {
-        let State { saved, replicas: held, .. } = &mut *self.state.lock();
+        let State { saved, replicas, .. } = &mut *self.state.lock();
         let is_named = |store, id| {
             let named = saved.view.as_ref().and_then(|view| view.store(store)?.replica.as_ref());
             named.is_some_and(|replica| replica.id == id)
         };
-        for (id, replica) in held {
+        for (id, replica) in replicas {
             if replica.data.moved().is_some_and(|moved| is_moved(head, replica.store, moved))
                 && is_named(replica.store, *id)
             {

@@ -80,14 +80,14 @@ impl Handoff {
             let Some(view) = saved.view.as_ref().filter(|_| *role == Role::Member) else { return };
             held.extract_if(.., |id, replica| !is_needed(view, *id, replica)).collect()
         };
-        for (id, HeldReplica { store, data: held, is_parked, .. }) in unneeded {
-            if let Some(moved) = held.moved() {
+        for (id, HeldReplica { store, data, is_parked, .. }) in unneeded {
+            if let Some(moved) = data.moved() {
                 self.delete_moved(store, moved, is_parked);
             }
             let replicas = self.parts.replicas.clone();
             drop(brokerd_base::blocking(move || {
-                let _ = held.seal(); // waits for a chunk that is being written
-                drop(held);
+                let _ = data.seal(); // waits for a chunk that is being written
+                drop(data);
                 if let Err(error) = replicas.remove(&directory_name(store, id)) {
                     tracing::warn!(%error, "cannot remove the replica of another node's sessions");
                 }
@@ -137,22 +137,22 @@ impl Handoff {
             return Ok(found);
         }
         let opened = self.parts.replicas.open(&directory_name(store, id));
-        let held: Arc<dyn ReplicaStore> =
+        let data: Arc<dyn ReplicaStore> =
             opened.inspect_err(|_| drop(self.parts.replicas.remove(&directory_name(store, id))))?.into();
         let State { replicas, saved, .. } = &mut *self.state.lock();
-        let began = saved.view.as_ref().map_or(0, |view| view.number);
+        let created_in = saved.view.as_ref().map_or(0, |view| view.number);
         replicas.values_mut().filter(|earlier| earlier.store == store).for_each(|earlier| earlier.sender = None);
         replicas.insert(
             id,
             HeldReplica {
                 store,
-                data: held.clone(),
+                data: data.clone(),
                 sender: Some(generation),
-                created_in: began,
+                created_in,
                 backoff: None,
                 is_parked: false,
             },
         );
-        Ok(Some(held))
+        Ok(Some(data))
     }
 }

@@ -154,9 +154,9 @@ impl Handoff {
                 receipts.iter().flat_map(|receipts| receipts.groups(one.message.id)).map(|group| (place, group)),
             );
         }
-        let (places, groups) = served.into_iter().map(|(place, group)| (place as u64, group)).unzip();
+        let (indexes, groups) = served.into_iter().map(|(place, group)| (place as u64, group)).unzip();
         let has_failed = !self.parts.host.commit().await;
-        self.unless_stopping(Some(wire::Replayed { indexes: places, groups, has_failed }))
+        self.unless_stopping(Some(wire::Replayed { indexes, groups, has_failed }))
     }
 }
 

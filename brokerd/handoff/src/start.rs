@@ -95,7 +95,7 @@ impl Handoff {
             save_error: None,
             store_down_since: None,
         };
-        let (changed, stepping) = (watch::Sender::new(()), tokio::sync::Mutex::default());
+        let (changed, step_lock) = (watch::Sender::new(()), tokio::sync::Mutex::default());
         Ok(Arc::new(Self {
             parts,
             outgoing,
@@ -103,7 +103,7 @@ impl Handoff {
             state: state.into(),
             changed,
             saved_text: Arc::new(written.into()),
-            step_lock: stepping,
+            step_lock,
             open_lock: ().into(),
         }))
     }

@@ -214,16 +214,10 @@ async fn importer(directory: &std::path::Path, calls: &Calls) -> Arc<Handoff> {
         alarms: Arc::default(),
         counters: Metrics::default().block(),
     };
-    let (handoff, held) = (Handoff::new(parts, None).await.unwrap(), replica(&*replicas).await);
+    let (handoff, data) = (Handoff::new(parts, None).await.unwrap(), replica(&*replicas).await);
     handoff.update(|state| {
-        let held = HeldReplica {
-            store: FAILED_STORE,
-            data: held,
-            sender: None,
-            created_in: 1,
-            backoff: None,
-            is_parked: false,
-        };
+        let held =
+            HeldReplica { store: FAILED_STORE, data, sender: None, created_in: 1, backoff: None, is_parked: false };
         state.replicas.insert(REPLICA, held);
         (state.role, state.saved.view, state.round.served) = (Role::Member, Some(view()), 1);
         state.label = Some(Label { cluster: 1, store: OWN_STORE });

@@ -61,8 +61,8 @@ impl DashboardUsers {
 
     pub(super) fn load(config: &config::Http) -> Result<Self, String> {
         let roles = config.roles.iter().filter_map(|(name, role)| Some((name.clone(), Role::parse(role)?)));
-        let read = RwLock::new(Self::read(config)?);
-        Ok(Self { file: read, roles: roles.collect(), failed_logins: Mutex::default(), hasher: RandomState::new() })
+        let file = RwLock::new(Self::read(config)?);
+        Ok(Self { file, roles: roles.collect(), failed_logins: Mutex::default(), hasher: RandomState::new() })
     }
 
     /// Replaces the users. Returns those whose password has changed or who are gone.
@@ -86,14 +86,14 @@ impl DashboardUsers {
                 cache_size: 0,
                 ..Default::default()
             };
-            let proofs = read_digests(file);
+            let digests = read_digests(file);
             let access = Access::load(&auth).map_err(|error| match error {
                 AccessError::File { path, why, .. } => {
                     AccessError::File { key: "http.users_file", path, why }.to_string()
                 }
                 other => other.to_string(),
             })?;
-            Ok::<_, String>(UserFile { access, digests: proofs })
+            Ok::<_, String>(UserFile { access, digests })
         };
         config.people_file.as_ref().map(load).transpose()
     }

@@ -106,15 +106,15 @@ impl Http {
     #[doc(hidden)]
     pub fn open(Bound { gate, tls, listeners, bound }: Bound, all: &config::Config) -> Result<Self, String> {
         let unavailable = |error| unavailable(bound, &error);
-        let (stage, stop) = (Arc::new(NodeCell { node: OnceLock::new() }), CancellationToken::new());
+        let (cell, stop) = (Arc::new(NodeCell { node: OnceLock::new() }), CancellationToken::new());
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().map_err(unavailable)?;
         let (handle, directory) = (runtime.handle().clone(), Entry::History.path(&all.node.data_dir));
-        let serving = run(runtime, listeners, tls.clone(), stage.clone(), stop.clone());
+        let serving = run(runtime, listeners, tls.clone(), cell.clone(), stop.clone());
         std::thread::Builder::new().name("http".into()).spawn(serving).map_err(unavailable)?;
         let has_identities = all.auth.identities;
         Ok(Self {
             bound,
-            cell: stage,
+            cell,
             gate: Mutex::new(Some(gate)),
             has_identities,
             tryout: test_client::TestListener::new(all),

@@ -3,7 +3,7 @@
 use std::collections::HashMap;
 
 use hyper::StatusCode;
-use proto::admin::node_answer::Answer as Said;
+use proto::admin::node_answer::Answer as Reply;
 use proto::admin::node_question::Question;
 use proto::admin::{Client, ListQuestion, NodeAnswer, Nothing, Select, Subscription};
 use proto::lists::Rows;
@@ -275,7 +275,7 @@ impl Node {
         }
         let said = self.ask(Question::Metrics(Nothing {}), Target::All).await?;
         let numbers = said.into_iter().flat_map(|(_, said)| match said {
-            Said::Numbers(numbers) => numbers.numbers,
+            Reply::Numbers(numbers) => numbers.numbers,
             _ => Vec::new(),
         });
         let moves = numbers.filter(|number| matches!(&*number.name, "session.moved" | "session.followed"));

@@ -63,8 +63,8 @@ impl PageRequest {
     pub(super) fn parse(list: &str, call: &Call) -> Result<Self, ApiError> {
         let caller = call.caller.as_ref().map_or("", |caller| &caller.name);
         let query: Vec<_> = call.query.iter().filter(|(name, _)| !matches!(&**name, "page" | "_page")).collect();
-        let whose = format!("{list}\0{caller}\0{}\0{:?}\0{query:?}", call.from, call.parts);
-        Ok(Self { page: Page::parse(call)?, list_key: whose })
+        let list_key = format!("{list}\0{caller}\0{}\0{:?}\0{query:?}", call.from, call.parts);
+        Ok(Self { page: Page::parse(call)?, list_key })
     }
 }
 
@@ -134,15 +134,15 @@ impl Listings {
         self.add(asked, rows, false, second.into_iter().collect())
     }
 
-    fn add(&self, asked: &PageRequest, rows: StringArena, is_part: bool, starts: BTreeMap<u64, usize>) -> PageRange {
+    fn add(&self, asked: &PageRequest, rows: StringArena, is_partial: bool, starts: BTreeMap<u64, usize>) -> PageRange {
         let (last, all) = &mut *self.0.lock();
         *last += 1;
         all.retain(|listing| listing.list_key != asked.list_key); // the reader starts again
-        let (number, whose, rows, used) = (*last, asked.list_key.clone(), Arc::new(rows), Instant::now());
-        let mut listing = Listing { number, list_key: whose, rows, is_partial: is_part, starts, last_used: used };
+        let (number, list_key, rows, last_used) = (*last, asked.list_key.clone(), Arc::new(rows), Instant::now());
+        let mut listing = Listing { number, list_key, rows, is_partial, starts, last_used };
         let place = listing.locate(asked.page);
         let (count, bytes) = (place.rows.len() as u64, place.rows.bytes());
-        if count <= asked.page.limit() && !is_part || bytes > MAX_BYTES {
+        if count <= asked.page.limit() && !is_partial || bytes > MAX_BYTES {
             return place; // there is no further page, or no room for the list
         }
         let mut left = MAX_BYTES - bytes;

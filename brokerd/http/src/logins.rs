@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use brokerd_base::time::wall_millis;
 use proto::admin::LoginsEnded;
-use proto::admin::node_answer::Answer as Said;
+use proto::admin::node_answer::Answer as Reply;
 use proto::admin::node_question::Question;
 use tokio_util::sync::CancellationToken;
 
@@ -28,7 +28,7 @@ async fn sync(node: &Node) {
     let known = LoginsEnded { until: node.gate.tokens.merge(&HashMap::new(), wall_millis()) };
     let (said, _) = poll_nodes(node, Question::LoginsEnded(known), TIMEOUT_MS).await;
     for (_, said) in said {
-        if let Said::LoginsEnded(theirs) = said {
+        if let Reply::LoginsEnded(theirs) = said {
             node.gate.tokens.merge(&theirs.until, wall_millis());
         }
     }

@@ -8,7 +8,7 @@ use brokerd_admin::health::Subject;
 use brokerd_engine::worker::Workers;
 use hyper::StatusCode;
 use proto::admin::ask_part::Part;
-use proto::admin::node_answer::Answer as Said;
+use proto::admin::node_answer::Answer as Reply;
 use proto::admin::node_question::Question;
 use proto::admin::{AskRequest, NodeAnswer, NodeQuestion};
 use tokio::runtime::Handle;
@@ -81,7 +81,7 @@ impl Pages {
         }
     }
 
-    pub(super) async fn all(mut self) -> Result<Vec<(String, Said)>, ApiError> {
+    pub(super) async fn all(mut self) -> Result<Vec<(String, Reply)>, ApiError> {
         let mut answers = Vec::new();
         while let Some((node, answer)) = self.next().await? {
             answers.extend(answer.answer.map(|answer| (node, answer)));
@@ -104,7 +104,7 @@ impl Node {
         self.asker.ask(request(question, whom, limit)).map(Pages).map_err(|status| from_status(&status))
     }
 
-    pub(super) async fn ask(&self, question: Question, whom: Target<'_>) -> Result<Vec<(String, Said)>, ApiError> {
+    pub(super) async fn ask(&self, question: Question, whom: Target<'_>) -> Result<Vec<(String, Reply)>, ApiError> {
         self.pages(question, whom, 0)?.all().await
     }
 
@@ -115,7 +115,7 @@ impl Node {
 }
 
 /// The answers, and the unresponsive nodes with the reasons.
-pub(super) type PollResult = (Vec<(String, Said)>, Vec<(String, String)>);
+pub(super) type PollResult = (Vec<(String, Reply)>, Vec<(String, String)>);
 
 /// Requests data for a live display, with a timeout in milliseconds. Unresponsive nodes are listed, not an error.
 pub(super) async fn poll_nodes(node: &Node, question: Question, millis: u32) -> PollResult {

@@ -9,7 +9,7 @@ use bytes::Bytes;
 use http_body_util::{BodyExt, StreamBody};
 use hyper::StatusCode;
 use hyper::body::Frame;
-use proto::admin::node_answer::Answer as Said;
+use proto::admin::node_answer::Answer as Reply;
 use proto::admin::node_question::Question;
 use proto::admin::trace_field::Value as Field;
 use proto::admin::trace_order::What;
@@ -124,7 +124,7 @@ impl Trace {
         let (said, silent): PollResult = poll_nodes(node, Question::Trace(order), TIMEOUT_MS).await;
         let (mut until, mut round) = (u64::MAX, Batch { silent, left: left.as_secs(), ..Batch::default() });
         for (of, said) in said {
-            let Said::Traces(traces) = said else { continue };
+            let Reply::Traces(traces) = said else { continue };
             until = until.min(traces.until);
             round.lost += traces.lost;
             self.after.insert(of.clone(), traces.last);

@@ -94,9 +94,9 @@ impl Budget {
         }
     }
 
-    pub(crate) fn with_share(share: Cost, limits: Limits, draws: u64) -> Self {
+    pub(crate) fn with_share(share: Cost, limits: Limits, random_count: u64) -> Self {
         let alone = Self::new(limits);
-        Self { allowed: alone.allowed.combine(share, usize::min), random_count: draws, ..alone }
+        Self { allowed: alone.allowed.combine(share, usize::min), random_count, ..alone }
     }
 
     /// Runs work on the side budget, so that it costs the rule nothing.

@@ -77,14 +77,14 @@ struct ParseState<'b> {
 fn read<'de, 'a>(
     bytes: &'de [u8],
     progress: &mut ParseState<'_>,
-    keep: fn(&'de [u8]) -> Text<'a>,
+    to_text: fn(&'de [u8]) -> Text<'a>,
 ) -> serde_json::Result<Value<'a>> {
     // One check of all bytes is faster than one for each string.
     let text = std::str::from_utf8(bytes).map_err(|_| <serde_json::Error as de::Error>::custom("invalid UTF-8"))?;
     let text = without_padding(text);
     let digits = &mut DigitScanner::new(text.as_bytes());
     let mut reader = serde_json::Deserializer::from_str(text);
-    let value = ValueVisitor { progress, digits, to_text: keep, depth: 0 }.deserialize(&mut reader)?;
+    let value = ValueVisitor { progress, digits, to_text, depth: 0 }.deserialize(&mut reader)?;
     reader.end().map(|()| value)
 }
 

@@ -276,9 +276,7 @@ impl Broker {
             tasks.spawn(brokerd_base::boxed(late_clock.run(upkeep.clone())));
         }
         tasks::start_monitors(&tasks, &upkeep, config, &base, &listeners, &watched, taken);
-        let NodeParts {
-            access, workers, metrics, store, reread, reload_lock, joined: begins, identities, alarms, ..
-        } = base;
+        let NodeParts { access, workers, metrics, store, reread, reload_lock, joined, identities, alarms, .. } = base;
         let broker = Self {
             listeners,
             metrics,
@@ -320,7 +318,7 @@ impl Broker {
         rules.catch_up(config.cluster.join_timeout).await;
         broker.publish_sys(sys, config.sys.interval).await;
         broker.bridges.reconfigure(config).await;
-        begins.cancel(); // wills and delayed messages need the queues of new bridges
+        joined.cancel(); // wills and delayed messages need the queues of new bridges
         broker.bridges.watch(&broker.tasks, alarms, broker.upkeep.clone());
         broker.listeners.open().await?;
         importer.open();
@@ -472,7 +470,7 @@ impl Broker {
 }
 
 impl NodeParts {
-    fn build(config: &Config, given: StartOptions, sign: Readiness) -> anyhow::Result<Self> {
+    fn build(config: &Config, given: StartOptions, readiness: Readiness) -> anyhow::Result<Self> {
         let left = config.node.is_named_by_host.then(|| datadir::last_used_sibling(&config.node.data_dir)).flatten();
         let data = DataDir::open(&config.node.data_dir)?;
         if let Some(former) = left {
@@ -514,7 +512,7 @@ impl NodeParts {
             reload_lock: ReloadLock::default(),
             repeats: Arc::default(),
             overload: Arc::new(Overload::new(config.node.max_memory.unwrap_or_else(max_memory))),
-            readiness: sign,
+            readiness,
         })
     }
 

@@ -55,7 +55,7 @@ impl NodeStatus {
         importer: Arc<Importer>,
     ) -> Self {
         let (store, overload) = (base.store.clone(), base.overload.clone());
-        let (awaits_copy, since) = (AtomicBool::new(handoff.is_some()), Instant::now());
+        let (awaits_replica, since) = (AtomicBool::new(handoff.is_some()), Instant::now());
         Self {
             this_node,
             drain,
@@ -63,7 +63,7 @@ impl NodeStatus {
             store,
             overload,
             is_full: AtomicBool::new(false),
-            awaits_replica: awaits_copy,
+            awaits_replica,
             handoff,
             since,
             bridges: None,

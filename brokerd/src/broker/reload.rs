@@ -87,7 +87,7 @@ struct Prepared {
 }
 
 impl Reloader {
-    pub(super) fn new(Origin { running, read }: Origin, base: &NodeParts, reached: ReloadTargets) -> Arc<Self> {
+    pub(super) fn new(Origin { running, read }: Origin, base: &NodeParts, targets: ReloadTargets) -> Arc<Self> {
         Arc::new(Self {
             read,
             running: Mutex::new(Arc::new(running)),
@@ -97,7 +97,7 @@ impl Reloader {
             workers: base.workers.clone(),
             retained: base.retained.clone(),
             alarms: base.alarms.clone(),
-            targets: reached,
+            targets,
         })
     }
 

@@ -70,8 +70,8 @@ fn ops(batch: u64, [drained, full, inline]: [Sid; 3]) -> Vec<Op> {
 
 async fn sessions(store: &Arc<dyn Backend>) -> [Sid; 3] {
     let mut sids = [Sid(0); 3];
-    for (sid, name) in sids.iter_mut().zip(["drained", "full", "inline"]) {
-        let claim = Claim { client_id: name.into(), epoch: 1, node: "a".into(), is_clean: false, held: None };
+    for (sid, client_id) in sids.iter_mut().zip(["drained", "full", "inline"]) {
+        let claim = Claim { client_id: client_id.into(), epoch: 1, node: "a".into(), is_clean: false, held: None };
         *sid = store.claim(&claim).await.unwrap().sid;
     }
     sids

@@ -45,8 +45,8 @@ impl Publisher {
     #[must_use]
     pub fn new(number: u16, version: Version, qos: u8, is_persistent: bool, world: World) -> Self {
         let name = format!("publisher-{number}");
-        let open = VecDeque::new();
-        Self { number, name, version, qos, is_persistent, world, inflight: open, next_number: 0, next_id: 0 }
+        let inflight = VecDeque::new();
+        Self { number, name, version, qos, is_persistent, world, inflight, next_number: 0, next_id: 0 }
     }
 
     /// Publishes until the load ends and all exchanges are finished.

@@ -51,27 +51,28 @@ enum CloseReason {
 
 impl Subscriber {
     #[must_use]
-    pub fn new(name: String, version: Version, qos: u8, habit: Behavior, world: World, chance: Rng) -> Self {
+    pub fn new(name: String, version: Version, qos: u8, behavior: Behavior, world: World, rng: Rng) -> Self {
         let index = world.with_history(|history| {
             history.receivers.push(Receiver { name: name.clone(), ..Receiver::default() });
             history.receivers.len() - 1
         });
-        let (now, received, asked, sides) = (world.watch(), BTreeSet::new(), BTreeMap::new(), BTreeMap::new());
+        let (state, unreleased, pending, churn_topics) =
+            (world.watch(), BTreeSet::new(), BTreeMap::new(), BTreeMap::new());
         let (client, session, last_id) = (None, 1, 1);
         Self {
             index,
             name,
             version,
             qos,
-            behavior: habit,
+            behavior,
             world,
-            rng: chance,
-            state: now,
+            rng,
+            state,
             client,
             session,
-            unreleased: received,
-            pending: asked,
-            churn_topics: sides,
+            unreleased,
+            pending,
+            churn_topics,
             last_id,
         }
     }

@@ -65,13 +65,13 @@ impl World {
         world
     }
 
-    fn create(places: &[SocketAddr], is_settled: bool) -> Self {
+    fn create(places: &[SocketAddr], is_pinned: bool) -> Self {
         let now = RunState { alive: vec![true; places.len()], kills: 0, phase: Phase::Load };
         Self(Arc::new(Shared {
             started_at: Instant::now(),
             addresses: places.to_vec(),
-            is_pinned: is_settled,
-            is_throttled: is_settled.into(),
+            is_pinned,
+            is_throttled: is_pinned.into(),
             state: watch::Sender::new(now),
             acknowledged: watch::Sender::new(0),
             history: Mutex::default(),

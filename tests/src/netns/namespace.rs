@@ -17,11 +17,11 @@ impl Namespace {
     pub(super) fn new() -> Self {
         let mut command = Command::new("unshare");
         command.args(["--net", "sh", "-c", "echo; exec cat"]).stdin(Stdio::piped()).stdout(Stdio::piped());
-        let mut holder = command.spawn().expect("unshare runs");
-        let stdout = holder.stdout.take().expect("it is piped");
+        let mut process = command.spawn().expect("unshare runs");
+        let stdout = process.stdout.take().expect("it is piped");
         let read = BufReader::new(stdout).read_line(&mut String::new());
         assert!(read.is_ok_and(|length| length == 1), "no network namespace");
-        Self { process: holder }
+        Self { process }
     }
 
     pub(super) fn path(&self) -> PathBuf {

@@ -202,7 +202,7 @@ impl SandboxNode {
         relay: Relay,
         seeds: &[SocketAddr],
         settings: &[String],
-        line: Option<Arc<StoreLink>>,
+        store_link: Option<Arc<StoreLink>>,
         directory: TempDir,
     ) -> Self {
         let config = configuration(number, directory.path(), relay.address(), seeds, settings);
@@ -210,7 +210,7 @@ impl SandboxNode {
         let (stop, stopped) = (CancellationToken::new(), CancellationToken::new());
         let stopping = stop.clone();
         let upstream = relay.upstream();
-        let backend = line.clone();
+        let backend = store_link.clone();
         let thread = std::thread::spawn(move || {
             let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().expect("a runtime");
             runtime.block_on(async move {
@@ -227,15 +227,7 @@ impl SandboxNode {
             stopped.cancel();
         });
         let (mqtt, workers) = soon("the node is ready", addresses).await.expect("the node started");
-        Self {
-            mqtt,
-            workers,
-            stop,
-            thread: Some(thread),
-            directory: Some(directory),
-            relay: Some(relay),
-            store_link: line,
-        }
+        Self { mqtt, workers, stop, thread: Some(thread), directory: Some(directory), relay: Some(relay), store_link }
     }
 }
 

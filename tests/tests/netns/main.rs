@@ -24,10 +24,10 @@ impl Run {
     pub(crate) async fn begin(cluster: NetnsCluster, name: &str) -> Self {
         let mut chance = Rng::from_env(name);
         let world = cluster.world();
-        let known = Incarnations::fetch(&cluster).await;
+        let initial = Incarnations::fetch(&cluster).await;
         let load = Load::start(&world, &mut chance).await;
         world.wait_for_acks(ACKS_PER_PHASE).await;
-        Self { cluster, world, load, initial: known }
+        Self { cluster, world, load, initial }
     }
 
     pub(crate) async fn start_cluster(network: tests::netns::HostNetwork, making: ClusterOptions, name: &str) -> Self {

@@ -86,12 +86,12 @@ async fn receive(cloud: SocketAddr, seen: AllProgress) {
             let Packet::Publish(message) = packet else { continue };
             let device: usize = message.topic.rsplit('/').next().unwrap().parse().unwrap();
             let number: usize = message.text().parse().unwrap();
-            let DeviceProgress { next, permits: room } = &seen[device];
+            let DeviceProgress { next, permits } = &seen[device];
             let wanted = next.load(Ordering::Relaxed);
             assert!(number <= wanted, "device {device}: {number} came instead of {wanted}");
             if number == wanted {
                 next.store(number + 1, Ordering::Relaxed);
-                room.add_permits(1);
+                permits.add_permits(1);
             }
             client.complete(&message).await;
         }

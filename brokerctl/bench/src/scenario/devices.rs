@@ -9,7 +9,7 @@ use files::durations::duration;
 use tokio::signal::unix::{SignalKind, signal};
 
 use super::steps::fleet;
-use crate::devices::{DeviceRange, Devices as Crowd};
+use crate::devices::{DeviceRange, Devices as DeviceSet};
 use crate::dial::SessionMode;
 use crate::failure::Failure;
 use crate::process::{now, raise_fd_limit};
@@ -55,7 +55,7 @@ impl Devices {
         let (mut fleet, mut progress, is_over) = (fleet()?, Progress::new(), stop_flag()?);
         let which = DeviceRange { first: self.first, step: self.step, count: self.devices as usize };
         let keep = if self.persistent { SessionMode::Persistent } else { SessionMode::Clean };
-        let mut crowd = Crowd::new(place, which, keep, self.window as usize);
+        let mut crowd = DeviceSet::new(place, which, keep, self.window as usize);
         let (start, all) = (now(), u64::from(self.devices));
         let end = self.duration.map_or(u64::MAX, |time| start.saturating_add(time.as_nanos() as u64));
         while now() < end && !is_over.load(Ordering::Relaxed) {

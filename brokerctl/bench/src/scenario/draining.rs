@@ -22,18 +22,9 @@ pub(crate) struct Draining<'a> {
 }
 
 impl<'a> Draining<'a> {
-    pub(crate) fn new(version: Version, share: &'a dyn Fn(usize) -> u64) -> Self {
-        let (had, open) = (vec![], vec![]);
-        Self {
-            version,
-            expected: share,
-            received: had,
-            unreleased: open,
-            delivered: 0,
-            duplicates: 0,
-            out_of_order: 0,
-            lost_sessions: 0,
-        }
+    pub(crate) fn new(version: Version, expected: &'a dyn Fn(usize) -> u64) -> Self {
+        let (received, unreleased) = (vec![], vec![]);
+        Self { version, expected, received, unreleased, delivered: 0, duplicates: 0, out_of_order: 0, lost_sessions: 0 }
     }
 
     fn next(&self, number: usize) -> Next {

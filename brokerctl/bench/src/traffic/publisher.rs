@@ -26,20 +26,10 @@ pub(crate) struct Publisher {
 impl Publisher {
     /// `limit` is the broker's Receive Maximum.
     pub(crate) const fn new(limit: u16) -> Self {
-        let unanswered = VecDeque::new();
-        let limit = limit as u64;
-        let (is_open, is_listed) = (true, false);
-        Self {
-            sent: 0,
-            due: 0,
-            acknowledged: 0,
-            delivered: 0,
-            unacked: unanswered,
-            oldest: 0,
-            receive_max: limit,
-            is_open,
-            is_scheduled: is_listed,
-        }
+        let unacked = VecDeque::new();
+        let receive_max = limit as u64;
+        let (is_open, is_scheduled) = (true, false);
+        Self { sent: 0, due: 0, acknowledged: 0, delivered: 0, unacked, oldest: 0, receive_max, is_open, is_scheduled }
     }
 
     pub(crate) const fn id(number: u64) -> u16 {

@@ -53,16 +53,16 @@ pub(crate) fn run(plan: &Plan, place: &Target) -> Result<RunResult, Failure> {
     })
 }
 
-fn run_thread(plan: &Plan, place: &Target, share: Partition, watch: &Monitor) -> Result<Outcome, Failure> {
+fn run_thread(plan: &Plan, place: &Target, share: Partition, monitor: &Monitor) -> Result<Outcome, Failure> {
     let attached = Fleet::new()
         .map_err(|error| Failure::Failed(format!("epoll: {error}")))
-        .and_then(|mut fleet| connect_all(plan, place, share, watch, &mut fleet).map(|limits| (fleet, limits)));
-    let start = watch.wait_for_start(attached.is_ok());
+        .and_then(|mut fleet| connect_all(plan, place, share, monitor, &mut fleet).map(|limits| (fleet, limits)));
+    let start = monitor.wait_for_start(attached.is_ok());
     let (mut fleet, limits) = attached?;
     let Some(start) = start else {
         return Ok(Outcome::new()); // the failed thread reports the reason
     };
-    let shard = Shard { plan, share, timeout: place.timeout, monitor: watch };
+    let shard = Shard { plan, share, timeout: place.timeout, monitor };
     shard.run(&mut fleet, &limits, start).map_err(Failure::Failed)
 }
 

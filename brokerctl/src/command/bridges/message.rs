@@ -84,7 +84,7 @@ enum Output<'a> {
 
 impl<'a> Printer<'a> {
     pub(super) fn new(session: &'a mut Session<'_>) -> Result<Self, Failure> {
-        let to = if session.global.csv {
+        let output = if session.global.csv {
             if !session.global.no_headers {
                 let empty = RejectedMessage::default();
                 csv::line(session.out, Fields::new("", &empty).0.into_iter().map(|(name, _)| name.into()))?;
@@ -96,7 +96,7 @@ impl<'a> Printer<'a> {
             // The other commands need the whole id.
             Output::Table(session.table(&TABLE).keeping(&NARROW_TABLE).with_min_width("ID", UUID_LENGTH))
         };
-        Ok(Self { output: to, count: 0 })
+        Ok(Self { output, count: 0 })
     }
 
     pub(super) const fn count(&self) -> u64 {

@@ -51,8 +51,8 @@ struct Part {
 
 impl<'a> Exporter<'a> {
     pub(super) fn new(global: &'a Global, skip_down: bool, out: &'a mut dyn Write, err: &'a mut dyn Write) -> Self {
-        let (marks, nodes) = (BTreeMap::new(), Vec::new());
-        Self { global, skip_down, out, err, bytes: 0, parts: 0, cursors: marks, nodes, expected_parts: 0 }
+        let (cursors, nodes) = (BTreeMap::new(), Vec::new());
+        Self { global, skip_down, out, err, bytes: 0, parts: 0, cursors, nodes, expected_parts: 0 }
     }
 
     pub(super) async fn run(mut self) -> Result<Written, Failure> {

@@ -31,9 +31,9 @@ pub(super) struct Paths {
 }
 
 impl Paths {
-    pub(super) fn new(main: &Path, mappings: Mappings, in_image: &'static str) -> Self {
+    pub(super) fn new(main: &Path, mappings: Mappings, image_dir: &'static str) -> Self {
         let dir = main.parent().unwrap_or(Path::new("")).to_owned();
-        Self { dir, mappings, image_dir: in_image, guesses: RefCell::default() }
+        Self { dir, mappings, image_dir, guesses: RefCell::default() }
     }
 
     /// A relative path begins at the directory of the main file.

@@ -50,11 +50,11 @@ struct Plugin {
 pub(super) struct Plugins(Vec<Plugin>);
 
 impl Plugins {
-    pub(super) fn load(&mut self, line: &Line, users: UsedBy) {
+    pub(super) fn load(&mut self, line: &Line, used_by: UsedBy) {
         let named = line.value.split_once(char::is_whitespace).filter(|_| line.name == "plugin_load");
         let kind = Kind::from_library(named.map_or(&*line.value, |(_, library)| library.trim()));
         let name = named.map(|(name, _)| name.to_owned());
-        self.0.push(Plugin { place: line.place.clone(), name, kind, used_by: users, file: None });
+        self.0.push(Plugin { place: line.place.clone(), name, kind, used_by, file: None });
     }
 
     /// `plugin_use`

@@ -55,14 +55,14 @@ struct NoEcho {
 impl NoEcho {
     fn new() -> io::Result<Self> {
         let terminal = File::options().read(true).write(true).open("/dev/tty")?;
-        let before = tcgetattr(&terminal)?;
-        let mut modes = before.clone();
+        let saved_modes = tcgetattr(&terminal)?;
+        let mut modes = saved_modes.clone();
         // Disable signals too: one that ended the process here would leave the terminal without echo.
         modes.local_modes.remove(LocalModes::ECHO | LocalModes::ICANON | LocalModes::ISIG);
         modes.special_codes[SpecialCodeIndex::VMIN] = 1;
         modes.special_codes[SpecialCodeIndex::VTIME] = 0;
         tcsetattr(&terminal, OptionalActions::Flush, &modes)?;
-        Ok(Self { terminal, saved_modes: before })
+        Ok(Self { terminal, saved_modes })
     }
 
     /// Reads a line. `None` if the user cancels.

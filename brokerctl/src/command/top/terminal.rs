@@ -26,8 +26,8 @@ pub(crate) struct Terminal<'a> {
 impl<'a> Terminal<'a> {
     pub(crate) fn enter(out: &'a mut dyn Write) -> Result<Self, Failure> {
         let keyboard = File::options().read(true).write(true).open("/dev/tty")?;
-        let before = tcgetattr(&keyboard).map_err(std::io::Error::from)?;
-        let mut modes = before.clone();
+        let saved_modes = tcgetattr(&keyboard).map_err(std::io::Error::from)?;
+        let mut modes = saved_modes.clone();
         // Disable signals too: one that ended the process here would leave the alternate screen on.
         modes.local_modes.remove(LocalModes::ECHO | LocalModes::ICANON | LocalModes::ISIG);
         tcsetattr(&keyboard, OptionalActions::Flush, &modes).map_err(std::io::Error::from)?;
@@ -38,7 +38,7 @@ impl<'a> Terminal<'a> {
             let mut key = [0];
             while reader.read(&mut key).is_ok_and(|read| read == 1) && keys_tx.blocking_send(key[0]).is_ok() {}
         });
-        let terminal = Self { out, keyboard, saved_modes: before, keys };
+        let terminal = Self { out, keyboard, saved_modes, keys };
         terminal.out.write_all(ENTER)?;
         Ok(terminal)
     }

@@ -69,7 +69,7 @@ pub(super) async fn add(session: &mut Session<'_>, path: &Path, order: IdentityO
         if lines.is_empty() { String::new() } else { format!(", {} existed and are unchanged", lines.len()) };
     let users = if secrets.count == 1 { "user" } else { "users" };
     writeln!(err, "{} {users} added{unchanged}", secrets.count)?;
-    let Added { without_group, failed, unresponsive: silent } = added?;
+    let Added { without_group, failed, unresponsive } = added?;
     ended?;
     if without_group > 0 {
         let next = "brokerctl users edit --group GROUP NAME";
@@ -81,7 +81,7 @@ pub(super) async fn add(session: &mut Session<'_>, path: &Path, order: IdentityO
     if !failed.is_empty() {
         return Err(Failure::Failed(failed.join("; ")));
     }
-    changes::ensure_complete(&silent)
+    changes::ensure_complete(&unresponsive)
 }
 
 /// One user per line, and the lines that are probably not a name.

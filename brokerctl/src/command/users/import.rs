@@ -117,10 +117,10 @@ impl Import {
             if !is_trial {
                 plain::hash_all(&mut found.users, session.err).await?;
             }
-            let Parsed { users, groups, clients, all_clients: everybody, .. } = &found;
+            let Parsed { users, groups, clients, all_clients, .. } = &found;
             let mut mistakes = Vec::new();
             // Users come last, so that their rules apply from the first moment.
-            for (kind, rows) in [("group", groups), ("client", clients), ("all", everybody), ("identity", users)] {
+            for (kind, rows) in [("group", groups), ("client", clients), ("all", all_clients), ("identity", users)] {
                 let asked = upload_all(&api, rows, |rows| tell(rows, kind, is_trial)).await?;
                 (kept, without_rights) = (asked.existing.len(), asked.without_group);
                 nodes.extend(asked.unresponsive);

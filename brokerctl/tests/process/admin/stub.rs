@@ -214,9 +214,9 @@ pub(crate) fn this_node(node: &'static str, clients: usize) -> ThisNode {
 }
 
 /// Like [`this_node`], but counts reads in `looks`.
-pub(crate) fn counting_node(node: &'static str, clients: usize, looks: Arc<ReadCounts>) -> ThisNode {
+pub(crate) fn counting_node(node: &'static str, clients: usize, reads: Arc<ReadCounts>) -> ThisNode {
     let info = NodeInfo { name: node.into(), version: "0.1.0".into(), generation: 7, started_at: 1_684_736_435_155 };
-    ThisNode::new(info, Arc::new(StubNode { node, clients, reads: looks }))
+    ThisNode::new(info, Arc::new(StubNode { node, clients, reads }))
 }
 
 fn member(name: &str, state: MemberState) -> Member {

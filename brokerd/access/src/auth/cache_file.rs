@@ -36,24 +36,24 @@ pub(super) struct CacheFile {
 impl CacheFile {
     /// Opens the file of the previous process, if the kernel still has its key. `None` if the system gives no random
     /// numbers.
-    pub(super) fn open(directory: &Path, most: usize) -> Option<(Self, Vec<Tag>)> {
+    pub(super) fn open(directory: &Path, capacity: usize) -> Option<(Self, Vec<Tag>)> {
         let (path, old_path) = (directory.join(FILE), directory.join(OLD_FILE));
         let place = std::path::absolute(&old_path).unwrap_or_else(|_| old_path.clone());
         let hashed = digest(&SHA256, place.as_os_str().as_encoded_bytes());
-        let name =
+        let key_name =
             hashed.as_ref().iter().take(8).fold("brokerd:".to_owned(), |name, byte| name + &format!("{byte:02x}"));
-        if let Some(key) = find_key(&name).and_then(|key| key.read_to_vec().ok()?.try_into().ok()) {
+        if let Some(key) = find_key(&key_name).and_then(|key| key.read_to_vec().ok()?.try_into().ok()) {
             if !path.exists() && old_path.is_file() {
                 let _ = std::fs::copy(&old_path, &path); // without it, passwords are checked again
             }
             let bytes = std::fs::read(&path).unwrap_or_default();
             let tags = bytes.chunks_exact(size_of::<Tag>()).filter_map(|tag| tag.try_into().ok()).collect();
-            return Some((Self { path, key_name: name, key, capacity: most, is_in_keyring: true.into() }, tags));
+            return Some((Self { path, key_name, key, capacity, is_in_keyring: true.into() }, tags));
         }
         let _ = std::fs::remove_file(&path); // unreadable without its key
         let mut key = [0; 32];
         SystemRandom::new().fill(&mut key).ok()?;
-        Some((Self { path, key_name: name, key, capacity: most, is_in_keyring: false.into() }, Vec::new()))
+        Some((Self { path, key_name, key, capacity, is_in_keyring: false.into() }, Vec::new()))
     }
 
     pub(super) const fn key(&self) -> &[u8] {

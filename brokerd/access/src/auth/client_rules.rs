@@ -29,9 +29,10 @@ impl Policy {
         // The permissions of built-in users and groups already contain the rules for everybody.
         let has_groups = proof.origin.is_user_db() || proof.external.is_some();
         let rights = if has_groups { proof.permissions.clone() } else { table.group_permissions("", &[]) };
-        let rights = UserPermissions::with_client_rules(&table.rows, client_id, identity.principal.full_name(), rights);
-        if rights != proof.permissions {
-            identity.login = Some(Arc::new(LoginRecord { permissions: rights, ..LoginRecord::clone(proof) }));
+        let permissions =
+            UserPermissions::with_client_rules(&table.rows, client_id, identity.principal.full_name(), rights);
+        if permissions != proof.permissions {
+            identity.login = Some(Arc::new(LoginRecord { permissions, ..LoginRecord::clone(proof) }));
         }
     }
 }

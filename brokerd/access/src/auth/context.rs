@@ -75,10 +75,10 @@ impl Policy {
         describe: impl FnOnce() -> Box<Connection>,
     ) {
         if self.has_authorizers() && identity.context().is_none() {
-            let claimed = claimed.filter(|_| identity.principal == Principal::Anonymous).map(Into::into);
+            let unverified_name = claimed.filter(|_| identity.principal == Principal::Anonymous).map(Into::into);
             identity.set_context(LoginContext {
                 connection: *describe(),
-                unverified_name: claimed,
+                unverified_name,
                 since: Instant::now(),
                 generation: None,
             });

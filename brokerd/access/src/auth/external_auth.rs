@@ -89,15 +89,15 @@ impl Access {
         if statement.expires_at.is_some_and(|until| !self.0.expiries.try_insert(until, &name)) {
             return Err(Denied::Busy);
         }
-        let rights =
+        let permissions =
             rules.user_db.as_ref().and_then(|table| table.group_permissions(&given.full_name(""), &statement.groups));
-        let proof = Arc::new(LoginRecord {
-            permissions: rights,
+        let login = Arc::new(LoginRecord {
+            permissions,
             external: Some(statement),
             tenant: given.tenant.clone(),
             ..LoginRecord::new(LoginOrigin::EXTERNAL)
         });
-        Ok(Some(Authenticated { principal: user.map_or(Principal::Anonymous, Principal::User), login: proof }))
+        Ok(Some(Authenticated { principal: user.map_or(Principal::Anonymous, Principal::User), login }))
     }
 
     #[must_use]

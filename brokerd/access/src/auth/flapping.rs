@@ -42,8 +42,8 @@ impl ConnectCounter {
 
 impl Flapping {
     pub(super) fn new(limits: &FlappingDetect, rows: Option<&Identities>) -> Option<Self> {
-        let rows = rows.filter(|_| limits.enable)?.clone();
-        Some(Self { limits: limits.clone(), identities: rows, hasher: RandomState::new(), connects: Mutex::default() })
+        let identities = rows.filter(|_| limits.enable)?.clone();
+        Some(Self { limits: limits.clone(), identities, hasher: RandomState::new(), connects: Mutex::default() })
     }
 }
 

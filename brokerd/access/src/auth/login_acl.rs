@@ -45,7 +45,7 @@ impl LoginAcl {
 
     /// Fails if the broker cannot enforce a rule.
     pub(super) fn parse(claim: &Value) -> Result<Self, &'static str> {
-        let (lines, is_whole) = match claim {
+        let (lines, denies_unmatched) = match claim {
             Value::Object(lists) => (convert_lists(lists)?, true),
             Value::Array(rules) => {
                 let lines = rules.iter().map(convert_rule).collect::<Result<Vec<_>, _>>()?;
@@ -54,7 +54,7 @@ impl LoginAcl {
             _ => return Err(BAD_FORMAT),
         };
         let acl = Acl::parse(&lines.join("\n")).map_err(|_| BAD_TOPIC)?;
-        Ok(Self(Arc::new(ParsedAcl { acl, denies_unmatched: is_whole })))
+        Ok(Self(Arc::new(ParsedAcl { acl, denies_unmatched })))
     }
 }
 

@@ -73,7 +73,7 @@ impl Policy {
         });
         let backends = backends.collect::<Result<Vec<_>, _>>()?;
         let permissions = self.permissions.read(config, bad)?;
-        let (has_mechanisms, has_outsiders) = (former.has_mechanisms, jwt.is_some() || !backends.is_empty());
+        let (has_mechanisms, has_external_logins) = (former.has_mechanisms, jwt.is_some() || !backends.is_empty());
         let files = AuthFiles::new(config, has_mechanisms);
         let mut of_files = read_files(&files, bad)?;
         // With other sources configured, the ACL file may always have been empty.
@@ -90,13 +90,7 @@ impl Policy {
             is_revoked: former.is_revoked.clone(),
         };
         Ok(NewPolicy {
-            policy: Self {
-                user_db: self.user_db.clone(),
-                has_external_logins: has_outsiders,
-                logins,
-                permissions,
-                ..of_files
-            },
+            policy: Self { user_db: self.user_db.clone(), has_external_logins, logins, permissions, ..of_files },
             keys,
         })
     }
@@ -116,12 +110,12 @@ pub struct NewPolicy {
 
 impl NewPolicy {
     pub(super) fn finish(self) -> Arc<Policy> {
-        let Self { policy: rules, keys } = self;
-        if let Some(jwt) = &rules.logins.jwt {
+        let Self { policy, keys } = self;
+        if let Some(jwt) = &policy.logins.jwt {
             jwt.install(keys);
         }
-        rules.logins.files.warnings(&rules).iter().for_each(|warning| tracing::warn!("{warning}"));
-        Arc::new(rules)
+        policy.logins.files.warnings(&policy).iter().for_each(|warning| tracing::warn!("{warning}"));
+        Arc::new(policy)
     }
 }
 

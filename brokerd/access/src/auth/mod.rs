@@ -267,7 +267,7 @@ impl Policy {
     /// Gives a connected client its current permissions.
     pub fn renew(&self, identity: &mut Identity) {
         let (Some(table), Some(proof)) = (&self.user_db, &identity.login) else { return };
-        let rights = match &proof.external {
+        let permissions = match &proof.external {
             Some(statement) => {
                 table.group_permissions(&identities::full_name(identity.tenant(), ""), &statement.groups)
             }
@@ -276,7 +276,7 @@ impl Policy {
             }
             None => return,
         };
-        identity.login = Some(Arc::new(LoginRecord { permissions: rights, ..LoginRecord::clone(proof) }));
+        identity.login = Some(Arc::new(LoginRecord { permissions, ..LoginRecord::clone(proof) }));
     }
 
     #[must_use]
@@ -422,19 +422,22 @@ impl Access {
         directory: Option<&Path>,
     ) -> Result<Self, AccessError> {
         let flapping = Flapping::new(&config.flapping_detect, table.as_ref());
-        let table = table.map(UserDb::new);
-        let rules =
-            Policy { user_db: table.clone(), logins: LoginSources::none(!mechanisms.is_empty()), ..Policy::default() };
+        let user_db = table.map(UserDb::new);
+        let rules = Policy {
+            user_db: user_db.clone(),
+            logins: LoginSources::none(!mechanisms.is_empty()),
+            ..Policy::default()
+        };
         let rules = rules.read(config, &mut OnBadFile::Fail)?.finish();
-        let guesses = Throttle::new(config.identities || config.throttle_failures);
-        let scram = table.map(|table| Arc::new(Scram(table, guesses.clone())) as Arc<dyn Mechanism>);
+        let throttle = Throttle::new(config.identities || config.throttle_failures);
+        let scram = user_db.map(|table| Arc::new(Scram(table, throttle.clone())) as Arc<dyn Mechanism>);
         mechanisms.extend(scram);
         Ok(Self(Arc::new(Shared {
             policy: RwLock::new(rules),
             verifier: Verifier::new(config.hash_threads, config.hash_queue, config.cache_size, directory)
                 .ok_or(AccessError::NoRandomness)?,
             mechanisms,
-            throttle: guesses,
+            throttle,
             flapping,
             expiries: LoginExpiries::default(),
             reloading: Mutex::new(()),

@@ -23,8 +23,8 @@ impl Drop for WaitGuard<'_> {
 }
 
 impl Pool {
-    pub(super) fn new(places: usize, most_waiting: usize) -> Self {
-        Self { permits: Arc::new(Semaphore::new(places)), waiting: AtomicUsize::new(0), max_waiting: most_waiting }
+    pub(super) fn new(places: usize, max_waiting: usize) -> Self {
+        Self { permits: Arc::new(Semaphore::new(places)), waiting: AtomicUsize::new(0), max_waiting }
     }
 
     pub(super) async fn permit(&self) -> Result<OwnedSemaphorePermit, Denied> {

@@ -90,9 +90,10 @@ impl StoredLogin {
             allows_topic: identity.login_acl_allows(client_id, Action::Publish(topic)) == Some(true),
         });
         let fits = |it: &&LoginContext| it.unverified_name.as_ref().is_none_or(|name| name.len() <= MAX_NAME);
-        if let Some(LoginContext { connection, unverified_name: claimed, .. }) = identity.context().filter(fits) {
+        if let Some(LoginContext { connection, unverified_name, .. }) = identity.context().filter(fits) {
             (login.listener, login.port) = (connection.listener.clone(), Some(connection.port.into()));
-            (login.is_mqtt_31, login.unverified_name) = (connection.is_mqtt_31, claimed.as_deref().map(Into::into));
+            (login.is_mqtt_31, login.unverified_name) =
+                (connection.is_mqtt_31, unverified_name.as_deref().map(Into::into));
             login.certificates.extend(connection.certificate.as_deref().map(Vec::from));
         }
         if let Some(chain) = &proof.chain {
@@ -113,8 +114,8 @@ impl StoredLogin {
             certificate: self.certificates.first().map(|der| der[..].into()),
             is_mqtt_31: self.is_mqtt_31,
         };
-        let claimed = self.unverified_name.as_deref().map(Into::into);
-        Some(LoginContext { connection, unverified_name: claimed, since: Instant::now(), generation: None })
+        let unverified_name = self.unverified_name.as_deref().map(Into::into);
+        Some(LoginContext { connection, unverified_name, since: Instant::now(), generation: None })
     }
 }
 
@@ -151,10 +152,9 @@ impl Policy {
         let row = || self.user_db.as_ref()?.rows.identity(identity.principal.full_name()?);
         let proof = match external {
             Some(_) if !self.has_external_logins => return None,
-            Some(StoredExternalLogin { groups, issued, is_superuser, allows_topic }) => {
-                let rules = if allows_topic { Some(LoginAcl::publish_only(final_topic(message))?) } else { None };
-                let statement =
-                    ExternalLogin { groups, issued_at: issued, acl: rules, is_superuser, ..ExternalLogin::default() };
+            Some(StoredExternalLogin { groups, issued: issued_at, is_superuser, allows_topic }) => {
+                let acl = if allows_topic { Some(LoginAcl::publish_only(final_topic(message))?) } else { None };
+                let statement = ExternalLogin { groups, issued_at, acl, is_superuser, ..ExternalLogin::default() };
                 LoginRecord { external: Some(statement), ..LoginRecord::new(LoginOrigin::EXTERNAL) }
             }
             None if !credential.is_empty() => LoginRecord::new(LoginOrigin::new(&row()?, &credential)),
@@ -209,8 +209,8 @@ mod tests {
     #[test]
     fn forged_or_damaged_login_is_ignored() {
         assert!(!ann().attach_login("c", &message(STORED)).has_publisher());
-        for (has_outsiders, login) in [(false, STORED), (true, &STORED[..5])] {
-            let rules = Policy { has_external_logins: has_outsiders, ..Policy::default() };
+        for (has_external_logins, login) in [(false, STORED), (true, &STORED[..5])] {
+            let rules = Policy { has_external_logins, ..Policy::default() };
             assert_eq!(rules.detach_login(&ann(), &mut message(login)), ann());
         }
     }

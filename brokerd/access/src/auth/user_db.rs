@@ -60,8 +60,8 @@ pub(super) struct LoginRecord {
 }
 
 impl LoginRecord {
-    pub(super) fn new(by: LoginOrigin) -> Self {
-        Self { origin: by, permissions: None, external: None, tenant: Arc::default(), context: None, chain: None }
+    pub(super) fn new(origin: LoginOrigin) -> Self {
+        Self { origin, permissions: None, external: None, tenant: Arc::default(), context: None, chain: None }
     }
 }
 
@@ -78,8 +78,8 @@ impl Authenticated {
         if tenant.is_empty() {
             return Principal::Anonymous.into();
         }
-        let proof = Arc::new(LoginRecord { tenant: tenant.clone(), ..LoginRecord::new(LoginOrigin::LOCAL) });
-        Self { principal: Principal::Anonymous, login: proof }
+        let login = Arc::new(LoginRecord { tenant: tenant.clone(), ..LoginRecord::new(LoginOrigin::LOCAL) });
+        Self { principal: Principal::Anonymous, login }
     }
 }
 
@@ -158,10 +158,9 @@ impl UserDb {
         if one.adopted == 0 {
             self.rows.was_used(name, &one.id);
         }
-        let rights = row.about.as_ref().and_then(|about| self.compile(name, about));
-        let proof =
-            Arc::new(LoginRecord { permissions: rights, ..LoginRecord::new(LoginOrigin::new(row, one.id.as_bytes())) });
-        Authenticated { principal: Principal::User(name.into()), login: proof }
+        let permissions = row.about.as_ref().and_then(|about| self.compile(name, about));
+        let login = Arc::new(LoginRecord { permissions, ..LoginRecord::new(LoginOrigin::new(row, one.id.as_bytes())) });
+        Authenticated { principal: Principal::User(name.into()), login }
     }
 
     pub(super) fn login_status(&self, client_id: &str, name: &str, by: LoginOrigin) -> LoginStatus {

@@ -92,10 +92,10 @@ impl UserPermissions {
 }
 
 impl OwnedAcl {
-    fn new(whose: RuleOwner, rules: &[String]) -> Arc<Self> {
+    fn new(owner: RuleOwner, rules: &[String]) -> Arc<Self> {
         let acl = compile(rules);
-        let is_whole = whose != RuleOwner::Everybody || acl.has_allow_rule();
-        Arc::new(Self { owner: whose, acl, denies_unmatched: is_whole })
+        let denies_unmatched = owner != RuleOwner::Everybody || acl.has_allow_rule();
+        Arc::new(Self { owner, acl, denies_unmatched })
     }
 }
 

@@ -53,28 +53,23 @@ struct Checks {
 impl Verifier {
     /// With 0 `threads`, each core has one. Correct passwords are also saved in `directory`. `None` if the system gives
     /// no random numbers.
-    pub(super) fn new(
-        threads: usize,
-        most_waiting: usize,
-        remembered: usize,
-        directory: Option<&Path>,
-    ) -> Option<Self> {
+    pub(super) fn new(threads: usize, max_waiting: usize, remembered: usize, directory: Option<&Path>) -> Option<Self> {
         let cores = || std::thread::available_parallelism().map_or(1, std::num::NonZero::get);
-        let (kept, before) = match directory.filter(|_| remembered > 0) {
+        let (cache_file, before) = match directory.filter(|_| remembered > 0) {
             Some(directory) => CacheFile::open(directory, remembered).map(|(kept, before)| (Some(kept), before))?,
             None => (None, Vec::new()),
         };
-        let right = match &kept {
+        let correct = match &cache_file {
             Some(kept) => LoginCache::with_key(kept.key(), remembered),
             None => LoginCache::new(remembered)?,
         };
-        before.into_iter().for_each(|tag| right.add(tag));
+        before.into_iter().for_each(|tag| correct.add(tag));
         Some(Self(Arc::new(Shared {
-            correct: right,
-            cache_file: kept,
+            correct,
+            cache_file,
             wrong: LoginCache::new(if remembered == 0 { 0 } else { WRONG_CACHE_SIZE })?,
             threads: if threads == 0 { cores() } else { threads },
-            max_waiting: most_waiting,
+            max_waiting,
             checks: Mutex::default(),
         })))
     }

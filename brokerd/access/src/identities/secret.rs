@@ -29,8 +29,8 @@ impl Secret {
         SystemRandom::new().fill(&mut random).ok()?;
         let id = new_id()?;
         let text = format!("{id}.{}", URL_SAFE_NO_PAD.encode(random));
-        let check = hash_secret(text.as_bytes());
-        Some(Self { id, text, digest: check })
+        let digest = hash_secret(text.as_bytes());
+        Some(Self { id, text, digest })
     }
 
     #[must_use]

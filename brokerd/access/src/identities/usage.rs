@@ -43,11 +43,11 @@ impl Identities {
     }
 
     fn enqueue_usage(&self, name: &str, one: UsageRecord) {
-        let uses = &self.0.usage;
-        let mut waiting = uses.waiting.lock();
+        let usage = &self.0.usage;
+        let mut waiting = usage.waiting.lock();
         if waiting.len() < MAX_QUEUED {
             waiting.insert(name.into(), one);
-            uses.added.notify_one();
+            usage.added.notify_one();
         }
     }
 

@@ -14,7 +14,7 @@ use brokerd_engine::listener::{ControlError, Listeners, State as Listening};
 use brokerd_engine::worker::Workers;
 pub use order::Order;
 use parking_lot::Mutex;
-use tokio::sync::{Mutex as Turn, Notify, Semaphore};
+use tokio::sync::{Mutex as AsyncMutex, Notify, Semaphore};
 use tokio::task::JoinHandle;
 use tokio::time::Instant;
 
@@ -102,13 +102,13 @@ struct Inner {
     /// Listeners closed by the drain. Only these are opened again.
     closed: Mutex<Vec<String>>,
     /// Locked while a drain is started or stopped.
-    task: Turn<Option<JoinHandle<()>>>,
+    task: AsyncMutex<Option<JoinHandle<()>>>,
 }
 
 impl Drain {
     #[must_use]
     pub fn new(parts: DrainParts) -> Self {
-        let (progress, closed, task) = (Mutex::default(), Mutex::default(), Turn::default());
+        let (progress, closed, task) = (Mutex::default(), Mutex::default(), AsyncMutex::default());
         Self(Arc::new(Inner {
             parts,
             progress,

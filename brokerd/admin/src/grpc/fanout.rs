@@ -46,7 +46,7 @@ impl Fanout {
         if here && !node.is_empty() {
             return Err(Status::invalid_argument("`here` and `node` cannot be combined"));
         }
-        let is_whole = !here && node.is_empty();
+        let is_broadcast = !here && node.is_empty();
         let mut members = this.members();
         if !node.is_empty() {
             members.retain(|member| member.name == node);
@@ -62,7 +62,7 @@ impl Fanout {
             0 => DEFAULT_TIMEOUT,
             millis => Duration::from_millis(millis.into()).min(MAX_TIMEOUT),
         };
-        Ok(Self { this, nodes, question, members, is_broadcast: is_whole, limit, timeout })
+        Ok(Self { this, nodes, question, members, is_broadcast, limit, timeout })
     }
 
     /// Asks all members at once. Ends early if the receiver is closed.

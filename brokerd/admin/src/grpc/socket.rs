@@ -56,8 +56,8 @@ pub(super) struct FileGuard {
 
 impl FileGuard {
     fn new(path: PathBuf) -> Self {
-        let identity = inode_of(&path);
-        Self { path, inode: identity }
+        let inode = inode_of(&path);
+        Self { path, inode }
     }
 }
 

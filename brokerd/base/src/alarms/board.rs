@@ -53,14 +53,14 @@ impl Board {
             }
             stays
         });
-        for found in found {
-            let entry = board.entry((room, found.name, found.subject.clone())).or_insert_with(|| Entry {
-                problem: found.clone(),
+        for problem in found {
+            let entry = board.entry((room, problem.name, problem.subject.clone())).or_insert_with(|| Entry {
+                problem: problem.clone(),
                 since: now,
                 since_wall: wall_millis(),
                 is_active: false,
             });
-            entry.problem = found;
+            entry.problem = problem;
             let is_active = now.saturating_duration_since(entry.since) >= entry.problem.patience;
             if is_active && !std::mem::replace(&mut entry.is_active, is_active) {
                 *changes += 1;

@@ -67,8 +67,8 @@ pub struct HttpPool {
 
 impl HttpPool {
     #[must_use]
-    pub const fn new(most: usize) -> Self {
-        Self { idle: Mutex::new(Vec::new()), max_idle: most, backoff: Backoff::new(), unanswered: AtomicU32::new(0) }
+    pub const fn new(max_idle: usize) -> Self {
+        Self { idle: Mutex::new(Vec::new()), max_idle, backoff: Backoff::new(), unanswered: AtomicU32::new(0) }
     }
 
     /// Sends a request on an idle connection, or else on one from `open`.

@@ -324,9 +324,9 @@ impl OnDelivered {
         Self::from_callback(Box::new(done), true)
     }
 
-    fn from_callback(done: OnOutcome, is_patient: bool) -> Arc<Self> {
+    fn from_callback(done: OnOutcome, waits_forever: bool) -> Arc<Self> {
         let (has_failed, is_urgent) = (AtomicBool::new(false), AtomicBool::new(true));
-        Arc::new(Self { done: Mutex::new(Some(done)), has_failed, waits_forever: is_patient, is_urgent })
+        Arc::new(Self { done: Mutex::new(Some(done)), has_failed, waits_forever, is_urgent })
     }
 
     /// Lets the deliveries wait for `persistence.commit_delay`.

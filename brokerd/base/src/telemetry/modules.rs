@@ -98,7 +98,7 @@ mod tests {
             assert_eq!(to_paths(&filter), format!("warn,{path}::inner=debug,{path}=info"));
             assert_eq!(to_log_names(&to_paths(&filter)), filter);
         }
-        assert_eq!(to_paths("brokerd::trace,brokerd::admin"), "brokerd::trace,brokerd_admin::grpc");
+        assert_eq!(to_paths("brokerd::admin,brokerd::trace"), "brokerd_admin::grpc,brokerd::trace");
         assert_eq!(target("cluster::gossip"), Ok("brokerd::cluster::gossip".into()));
         assert_eq!(target("brokerd::cluster"), Ok("brokerd::cluster".into()));
         for wrong in ["clutser", "cluster=debug", "a,b", "é"] {

@@ -111,9 +111,9 @@ impl Tickets {
     /// accepts. A ticket is valid only on listeners with the same `trust`, on any node.
     #[must_use]
     pub fn of_listener(&self, trust: &[u8]) -> Arc<dyn ProducesTickets> {
-        let mut profile = [0; 32];
-        profile.copy_from_slice(digest(&SHA256, trust).as_ref());
-        Arc::new(Ticketer { tickets: self.clone(), trust_digest: profile })
+        let mut trust_digest = [0; 32];
+        trust_digest.copy_from_slice(digest(&SHA256, trust).as_ref());
+        Arc::new(Ticketer { tickets: self.clone(), trust_digest })
     }
 }
 

@@ -15,8 +15,8 @@ fn open(node: &Tickets, ticket: &[u8], now: Instant) -> Opened {
     node.0.keys.read().open(&NO_CLIENT_AUTH, ticket, now)
 }
 
-fn session(is_others: bool) -> Opened {
-    Opened::Session { session: b"session".to_vec(), is_from_peer: is_others }
+fn session(is_from_peer: bool) -> Opened {
+    Opened::Session { session: b"session".to_vec(), is_from_peer }
 }
 
 #[test]

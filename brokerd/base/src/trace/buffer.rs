@@ -52,7 +52,7 @@ pub struct Page {
 }
 
 impl Trace {
-    pub(super) fn new(wanted: TraceOptions) -> Self {
+    pub(super) fn new(options: TraceOptions) -> Self {
         let since = wall_millis();
         let first = since << 20;
         let kept = LineBuffer {
@@ -66,7 +66,7 @@ impl Trace {
             ended: None,
         };
         Self {
-            options: wanted,
+            options,
             started: Instant::now(),
             since,
             is_running: AtomicBool::new(true),

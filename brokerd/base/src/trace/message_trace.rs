@@ -72,10 +72,10 @@ impl MessageTraces {
         if id.sequence == 0 {
             return None; // from this node itself, such as those below $SYS
         }
-        if let Some((trace, publisher, is_chosen)) =
+        if let Some((trace, publisher_span, is_chosen)) =
             user_property(message.properties(), "traceparent").and_then(parse_traceparent)
         {
-            return is_chosen.then_some(MessageTrace { id, trace, publisher_span: publisher });
+            return is_chosen.then_some(MessageTrace { id, trace, publisher_span });
         }
         let high = mix(id.origin ^ mix(u64::from(id.worker)));
         let low = mix(high ^ id.sequence);

@@ -43,13 +43,13 @@ impl Machine {
     }
 
     pub(super) fn process_dead_letters(&mut self) {
-        let Self { outbox, inbox, dead_letters, wall_clock: wall, .. } = self;
-        outbox.offer_rejected(|envelope, why| dead_letters.try_store(envelope, Direction::Out, why, *wall));
+        let Self { outbox, inbox, dead_letters, wall_clock, .. } = self;
+        outbox.offer_rejected(|envelope, why| dead_letters.try_store(envelope, Direction::Out, why, *wall_clock));
         // The target sends these again on the next connection.
         while inbox.take(|open| open.is_orphan && matches!(open.stage, Stage::Rejected(_))).is_some() {}
         for open in &mut inbox.unconfirmed {
             if let Stage::Rejected(why) = &open.stage
-                && dead_letters.try_store(&open.envelope, Direction::In, why, *wall)
+                && dead_letters.try_store(&open.envelope, Direction::In, why, *wall_clock)
             {
                 open.stage = Stage::Storing(why.clone());
             }

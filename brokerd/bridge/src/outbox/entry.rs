@@ -81,8 +81,8 @@ impl Entry {
     }
 
     /// For a message that cannot be sent at all.
-    pub(crate) fn rejected(self, why: &str) -> Self {
-        Self { stage: Stage::Rejected, reject_reason: why.to_owned(), ..self }
+    pub(crate) fn rejected(self, reject_reason: &str) -> Self {
+        Self { stage: Stage::Rejected, reject_reason: reject_reason.to_owned(), ..self }
     }
 
     pub(super) fn is_fresh(&self) -> bool {

@@ -100,17 +100,17 @@ impl Outbox {
 
     /// Drops the messages, because the queue will redeliver them.
     pub(crate) fn clear(&mut self) {
-        let Self { tick, accepted_at, acceptances, skip_requested: skips, takes_batches, .. } = *self;
-        let (bad_topics, trouble) = (std::mem::take(&mut self.bad_topics), self.last_failure.take());
-        let pace = std::mem::take(&mut self.pacer);
+        let Self { tick, accepted_at, acceptances, skip_requested, takes_batches, .. } = *self;
+        let (bad_topics, last_failure) = (std::mem::take(&mut self.bad_topics), self.last_failure.take());
+        let pacer = std::mem::take(&mut self.pacer);
         *self = Self {
             tick,
             accepted_at,
             acceptances,
-            skip_requested: skips,
+            skip_requested,
             bad_topics,
-            last_failure: trouble,
-            pacer: pace,
+            last_failure,
+            pacer,
             ..Self::new(takes_batches)
         };
     }

@@ -106,7 +106,7 @@ impl Outbox {
         let Some(&first) = places.first() else { return };
         self.enter_slow_path();
         places.iter().for_each(|at| self.entries[*at].stage = Stage::Waiting);
-        let is_of_bad_topic = places.iter().all(|at| self.bad_topics.contains(&self.entries[*at].topic_key));
+        let is_on_bad_topic = places.iter().all(|at| self.bad_topics.contains(&self.entries[*at].topic_key));
         let topic: String = self.entries[first].topic.chars().take(200).flat_map(char::escape_debug).collect();
         match (failure.kind, places.len()) {
             (Kind::Later(asked), _) => self.back_off(now, asked),
@@ -127,7 +127,7 @@ impl Outbox {
             failure.why = format!("{failure}, after a message to `{topic}`");
         }
         if self.entries[first].stage == Stage::Waiting {
-            self.last_failure = Some(LastFailure { failure, is_on_bad_topic: is_of_bad_topic });
+            self.last_failure = Some(LastFailure { failure, is_on_bad_topic });
         }
         for at in places {
             if matches!(self.entries[at].origin, Origin::LookAhead { .. }) {

@@ -31,7 +31,7 @@ pub struct Search {
 }
 
 impl Outbox {
-    pub(super) fn search(&self, wanted: Strategy) -> Search {
+    pub(super) fn search(&self, strategy: Strategy) -> Search {
         let held = || self.entries.iter();
         let ids =
             held().map(|entry| entry.envelope.id).chain(self.sent_ahead.keys().chain(self.tried_ahead.keys()).copied());
@@ -42,7 +42,7 @@ impl Outbox {
         let mut failed_topics: Vec<_> = failed.map(<[u8]>::to_vec).collect();
         failed_topics.sort_unstable();
         Search {
-            strategy: wanted,
+            strategy,
             last_received: self.last_received,
             known_ids: ids.collect(),
             pending_topics: held()

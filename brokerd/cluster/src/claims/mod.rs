@@ -145,7 +145,7 @@ impl Claims {
     #[must_use]
     pub fn new(settings: ClaimSettings, peers: Arc<dyn Peers>) -> Arc<Self> {
         let ClaimSettings { node, claim_timeout, protocol, clock, counters, max_wills_bytes } = settings;
-        let (news, told) = mpsc::channel(MAX_EVENTS);
+        let (events, told) = mpsc::channel(MAX_EVENTS);
         let (scans, orders) = mpsc::channel(PeerSet::CAPACITY);
         let claims = Arc::new_cyclic(|this| Self {
             engine: Mutex::new(Engine::new(node.clone(), clock.clone(), max_wills_bytes)),
@@ -159,7 +159,7 @@ impl Claims {
             windows: <_>::default(),
             barriers: <_>::default(),
             sync_poll_lock: <_>::default(),
-            events: news,
+            events,
             scans,
             seen_wills: Mutex::new(Recent::default()),
             seen_events: Mutex::new(Recent::default()),

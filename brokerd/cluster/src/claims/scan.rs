@@ -89,8 +89,8 @@ pub(super) async fn run(claims: Weak<Claims>, mut orders_rx: mpsc::Receiver<Scan
         let Some(claims) = claims.upgrade() else { return };
         let view = claims.engine.lock().view();
         let orders = waiting.drain(..).filter(|order| order.view == view);
-        let orders = orders.map(|order| (order.peer.clone(), order)).collect();
-        let mut pass = Pass { claims: &claims, view, requests: orders, scanned: 0 };
+        let requests = orders.map(|order| (order.peer.clone(), order)).collect();
+        let mut pass = Pass { claims: &claims, view, requests, scanned: 0 };
         if pass.distribute::<Owned>().await.is_some() && pass.distribute::<LastWill>().await.is_some() {
             for order in pass.requests.values() {
                 order.pages.send(Page::End).await.ok();

@@ -46,8 +46,8 @@ pub(super) struct Wills {
 
 impl Wills {
     pub(super) fn new(limit: usize) -> Self {
-        let (held, due, by_client) = (HashMap::default(), BTreeMap::new(), HashMap::default());
-        Self { by_owner: held, due, by_client, sequence: 0, bytes: 0, limit, withdrawn: Recent::default() }
+        let (by_owner, due, by_client) = (HashMap::default(), BTreeMap::new(), HashMap::default());
+        Self { by_owner, due, by_client, sequence: 0, bytes: 0, limit, withdrawn: Recent::default() }
     }
 
     #[cfg(test)]

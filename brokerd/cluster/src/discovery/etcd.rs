@@ -43,8 +43,8 @@ pub(super) struct Etcd {
 
 impl Etcd {
     pub(super) fn new(settings: config::Etcd, own: &LocalNode) -> Self {
-        let folder = format!("{}/{}/", settings.prefix, own.cluster);
-        Self { settings, key_prefix: folder, node: own.node.clone(), address: own.address, lease: None }
+        let key_prefix = format!("{}/{}/", settings.prefix, own.cluster);
+        Self { settings, key_prefix, node: own.node.clone(), address: own.address, lease: None }
     }
 
     /// Uses the first endpoint that handles all requests. An etcd that is full or has lost its quorum accepts no

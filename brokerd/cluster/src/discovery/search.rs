@@ -55,10 +55,10 @@ impl Search {
         let names = plan.sources.iter().map(|way| (way.name(), PollResult::Pending)).collect();
         let (sights, outlook) = watch::channel(names);
         let (sights, leaving, mut tasks) = (Arc::new(sights), CancellationToken::new(), JoinSet::new());
-        for (at, way) in plan.sources.into_iter().enumerate() {
+        for (at, source) in plan.sources.into_iter().enumerate() {
             let one = Poller {
-                alone_interval: ALONE_INTERVAL.min(plan.interval * 4).min(way.period()),
-                source: way,
+                alone_interval: ALONE_INTERVAL.min(plan.interval * 4).min(source.period()),
+                source,
                 own: plan.own,
                 contact: plan.contact.clone(),
                 is_joined: plan.is_joined.clone(),

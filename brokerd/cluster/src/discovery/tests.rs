@@ -66,12 +66,12 @@ struct Fixture {
 }
 
 fn start(script: &[Found]) -> Fixture {
-    let (looked_tx, looked) = mpsc::channel(64);
+    let (polled_tx, polled) = mpsc::channel(64);
     let (joined_tx, is_joined) = watch::channel(false);
     let (withdrawn, contacted, metrics) = (Arc::default(), Arc::new(Mutex::default()), Metrics::default());
     let way = Scripted {
         script: Arc::new(Mutex::new(script.iter().cloned().collect())),
-        polled_tx: looked_tx,
+        polled_tx,
         withdrawn: Arc::clone(&withdrawn),
     };
     let seen: Arc<Mutex<Vec<SocketAddr>>> = contacted.clone();
@@ -83,7 +83,7 @@ fn start(script: &[Found]) -> Fixture {
         interval: Duration::from_millis(250),
         metrics: metrics.clone(),
     });
-    Fixture { search, joined_tx, polled: looked, contacted, metrics, withdrawn }
+    Fixture { search, joined_tx, polled, contacted, metrics, withdrawn }
 }
 
 impl Fixture {

@@ -75,10 +75,11 @@ impl Driver {
     }
 
     pub(super) async fn refresh(&mut self) {
-        let seen = &mut self.last_checksum;
+        let last_checksum = &mut self.last_checksum;
         let look = |chitchat: &mut chitchat::Chitchat| {
             let checksum = member::checksum(chitchat);
-            (seen.replace(checksum) != Some(checksum)).then(|| (member::view(chitchat), member::key_count(chitchat)))
+            (last_checksum.replace(checksum) != Some(checksum))
+                .then(|| (member::view(chitchat), member::key_count(chitchat)))
         };
         let Some(((members, unusable), keys)) = self.chitchat.with_chitchat(look).await else { return };
         self.keys.store(keys, Ordering::Relaxed);

@@ -107,12 +107,12 @@ impl Gossip {
         let chitchat = Arc::new(spawn_chitchat(config, keys, &transport).await.map_err(GossipError)?);
 
         let (seeds, seeds_rx) = watch::channel(settings.seeds);
-        let mut ways: Vec<Box<dyn Discovery>> = vec![Box::new(Seeds::new(seeds_rx))];
-        ways.extend(settings.discovery);
+        let mut sources: Vec<Box<dyn Discovery>> = vec![Box::new(Seeds::new(seeds_rx))];
+        sources.extend(settings.discovery);
         let (joined_tx, is_joined) = watch::channel(false);
         let contacted = chitchat.clone();
         let search = Search::start(SearchOptions {
-            sources: ways,
+            sources,
             own: chitchat.chitchat_id().gossip_advertise_addr,
             // Fails only if chitchat's task has ended, which `failed` reports.
             contact: Arc::new(move |address| drop(contacted.gossip(address))),

@@ -154,8 +154,8 @@ impl Opener {
         let key = session_key(keys.gossip(), &session).ok_or(Rejected::Forged)?;
         let plain = key.open_in_place(nonce(counter), Aad::from(&*header), body);
         let plain = plain.map_err(|_| Rejected::Forged)?;
-        let (window, used) = (ReplayWindow::starting_at(counter), self.tick);
-        self.remember(session, Sender { key, window, last_used: used });
+        let (window, last_used) = (ReplayWindow::starting_at(counter), self.tick);
+        self.remember(session, Sender { key, window, last_used });
         Ok(plain)
     }
 

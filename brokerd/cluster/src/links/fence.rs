@@ -5,14 +5,14 @@ use std::sync::Arc;
 
 use parking_lot::Mutex;
 use proto::peer::Link;
-use tokio::sync::{Mutex as Turn, OwnedMutexGuard};
+use tokio::sync::{Mutex as AsyncMutex, OwnedMutexGuard};
 use tokio_util::sync::CancellationToken;
 
 #[derive(Debug, Default)]
 pub(crate) struct Fence {
     newest: Mutex<Newest>,
-    control: Arc<Turn<()>>,
-    messages: Arc<Turn<()>>,
+    control: Arc<AsyncMutex<()>>,
+    messages: Arc<AsyncMutex<()>>,
 }
 
 #[derive(Debug, Default)]

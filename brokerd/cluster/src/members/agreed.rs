@@ -123,9 +123,9 @@ impl Core {
             self.parts.counters.add(brokerd_base::metrics::Metric::PeerDown, 1);
         }
         if let Ok(shown) = self.get_or_add_peer(&peer.name, status.generation, status.address, now) {
-            let (gone_since, down_since) = (status.unlinked_since.or(Some(now)), status.down_since.or(Some(now)));
+            let (unlinked_since, down_since) = (status.unlinked_since.or(Some(now)), status.down_since.or(Some(now)));
             let down_since = down_since.filter(|_| departure != Departure::Left);
-            *shown.status.lock() = PeerStatus { unlinked_since: gone_since, down_since, ..status };
+            *shown.status.lock() = PeerStatus { unlinked_since, down_since, ..status };
         }
     }
 

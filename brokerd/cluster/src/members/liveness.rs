@@ -4,7 +4,7 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use proto::peer::MemberRow;
-use proto::peer::member_row::State as Told;
+use proto::peer::member_row::State as RowState;
 use proto::peer::refused::Reason;
 use tokio::time::Instant;
 
@@ -172,12 +172,12 @@ impl PeerStatus {
 
     pub(crate) fn is_leaving(&self, name: &str) -> bool {
         let told = self.listed_state(name, self.generation);
-        self.published == Some(PublishedState::Leaving) || told == Some(Told::Leaving)
+        self.published == Some(PublishedState::Leaving) || told == Some(RowState::Leaving)
     }
 
     /// Whether the member has announced an orderly stop. This generation sends nothing more.
     pub(crate) fn has_stopped(&self, name: &str) -> bool {
-        self.listed_state(name, self.generation) == Some(Told::Stopped)
+        self.listed_state(name, self.generation) == Some(RowState::Stopped)
     }
 
     /// The member's own row in its list.
@@ -186,13 +186,13 @@ impl PeerStatus {
     }
 
     /// The state of a node and generation in the member's list.
-    pub(crate) fn listed_state(&self, name: &str, generation: u64) -> Option<Told> {
+    pub(crate) fn listed_state(&self, name: &str, generation: u64) -> Option<RowState> {
         self.list.state_of(name, generation)
     }
 
     pub(crate) fn state(&self, name: &str) -> MemberState {
         let says_ready = match self.listed_state(name, self.generation) {
-            Some(told) => told == Told::Up,
+            Some(told) => told == RowState::Up,
             None => self.published.is_none_or(|published| published == PublishedState::Ready),
         };
         if self.down_since.is_some() {
@@ -279,11 +279,11 @@ mod tests {
         let mut peer = status(Instant::now());
         peer.published = Some(PublishedState::Joining);
         assert_eq!(peer.state("b"), MemberState::Joining);
-        peer.list = list(&[("b", 1, Told::Up)]);
+        peer.list = list(&[("b", 1, RowState::Up)]);
         assert_eq!(peer.state("b"), MemberState::Up, "its own word is newer than gossip");
         peer.was_synced = false;
         assert_eq!(peer.state("b"), MemberState::Joining);
-        peer.list = list(&[("b", 1, Told::Leaving)]);
+        peer.list = list(&[("b", 1, RowState::Leaving)]);
         assert_eq!(peer.state("b"), MemberState::Leaving);
         peer.down_since = Some(Instant::now());
         assert_eq!(peer.state("b"), MemberState::Down);

@@ -60,8 +60,8 @@ impl Batching {
     }
 
     pub(crate) fn tick(&mut self, now: Instant) {
-        let Self::On { messages, idle_ticks: poor_ticks } = *self else { return };
-        *self = match if messages < 2 { poor_ticks + 1 } else { 0 } {
+        let Self::On { messages, idle_ticks } = *self else { return };
+        *self = match if messages < 2 { idle_ticks + 1 } else { 0 } {
             MAX_IDLE_TICKS => Self::Off { since: Some(now + COOLDOWN) },
             poor_ticks => Self::On { messages: 0, idle_ticks: poor_ticks },
         };

@@ -69,9 +69,9 @@ pub(crate) struct Acked {
 }
 
 impl Queue {
-    pub(crate) const fn new(bound: usize) -> Self {
+    pub(crate) const fn new(limit: usize) -> Self {
         Self {
-            limit: bound,
+            limit,
             waiting: VecDeque::new(),
             sent: VecDeque::new(),
             bytes: 0,

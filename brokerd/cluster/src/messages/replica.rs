@@ -69,7 +69,7 @@ pub(crate) struct Applied {
 }
 
 impl RetainedReplica {
-    pub(crate) fn new(parts: RetainedParts, clock: Arc<Clock>, tally: SharedCounters) -> Self {
+    pub(crate) fn new(parts: RetainedParts, clock: Arc<Clock>, counters: SharedCounters) -> Self {
         let serial = parts.store.digests().1;
         Self {
             restored: parts.ended.map(|at| SyncPoint { serial, at }),
@@ -77,7 +77,7 @@ impl RetainedReplica {
             store: parts.store,
             keeper: parts.keeper,
             clock,
-            counters: tally,
+            counters,
             sync_points: Mutex::default(),
             full_log: LogLimit::default(),
             rejected: Mutex::default(),

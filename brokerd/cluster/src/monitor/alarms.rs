@@ -44,8 +44,8 @@ impl Core {
             })
             .collect();
         let settings = &self.parts.settings;
-        let settled = settings.down_after.max(gossip::detection_time(settings.gossip_interval, peers.len() + 1));
-        let patience = AlarmDelays { relink: settings.peer_timeout, detection: settled };
+        let detection = settings.down_after.max(gossip::detection_time(settings.gossip_interval, peers.len() + 1));
+        let patience = AlarmDelays { relink: settings.peer_timeout, detection };
         let mut found = peer_alarms(&seen, now, patience, settings.down_after);
         // A node that has stalled cannot tell whether its peers are down or have stalled too.
         let has_ended = |name: &str| seen.iter().any(|seen| seen.name == name && seen.status.has_ended());
@@ -104,7 +104,7 @@ fn peer_alarms(peers: &[PeerSnapshot<'_>], now: Instant, patience: AlarmDelays, 
     let mut lacking = HashMap::default();
     let answers = |seen: &PeerSnapshot<'_>| is_linked(seen) || seen.status.is_reachable();
     let is_cut_off = peers.len() > 1 && !peers.iter().any(answers);
-    for seen @ PeerSnapshot { name, status, is_clock_ahead: is_ahead } in peers {
+    for seen @ PeerSnapshot { name, status, is_clock_ahead } in peers {
         if status.state(name) == MemberState::Leaving {
             continue;
         }
@@ -122,7 +122,7 @@ fn peer_alarms(peers: &[PeerSnapshot<'_>], now: Instant, patience: AlarmDelays, 
             found.extend(link_alarms::alarm(name, status, is_cut_off, now, patience));
             continue;
         }
-        if *is_ahead {
+        if *is_clock_ahead {
             let what = Description::new(
                 format!("the clock of `{name}` differs: {}", status.error),
                 "Correct the wrong clock.",
@@ -185,7 +185,7 @@ fn alone_alarm(node: &str, trouble: String, reason: Option<Reason>) -> AlarmCaus
 mod tests {
     use std::net::SocketAddr;
 
-    use proto::peer::member_row::State as Told;
+    use proto::peer::member_row::State as RowState;
 
     use super::*;
     use crate::members::list::list;
@@ -197,7 +197,7 @@ mod tests {
         status.was_synced = true;
         status.unlinked_since = None;
         status.gossip = GossipStatus::Alive;
-        status.list = list(&names.iter().map(|name| (*name, 1, Told::Up)).collect::<Vec<_>>());
+        status.list = list(&names.iter().map(|name| (*name, 1, RowState::Up)).collect::<Vec<_>>());
         status
     }
 
@@ -232,7 +232,7 @@ mod tests {
             "b has only noticed sooner that c died"
         );
         let mut left = up_status(&["a", "b", "c"]);
-        left.list = list(&[("a", 1, Told::Up), ("b", 1, Told::Up), ("c", 1, Told::Leaving)]);
+        left.list = list(&[("a", 1, RowState::Up), ("b", 1, RowState::Up), ("c", 1, RowState::Leaving)]);
         assert!(alarm_names(&[("b", up_status(&["a", "b"])), ("c", left)]).is_empty(), "c leaves");
     }
 }

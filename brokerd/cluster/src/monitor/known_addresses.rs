@@ -22,8 +22,8 @@ pub(crate) struct KnownPeers {
 impl KnownPeers {
     /// Also returns the addresses to store, whenever they change.
     pub(crate) fn new() -> (Self, watch::Receiver<Vec<String>>) {
-        let (told, kept) = watch::channel(Vec::new());
-        (Self { addresses: BTreeMap::new(), save_tx: told }, kept)
+        let (save_tx, kept) = watch::channel(Vec::new());
+        (Self { addresses: BTreeMap::new(), save_tx }, kept)
     }
 
     pub(crate) fn refresh(&mut self, peers: &[Arc<Peer>]) {

@@ -191,10 +191,9 @@ mod tests {
         assert_eq!(alarm_after(12, |_, _| {}), look("partition"), "UDP reaches it, and TCP does not");
         assert_eq!(alarm_after(7, |status, _| status.gossip = GossipStatus::Dead), look("member_down"), "silent");
         for reason in [Reason::Clock, Reason::Secret, Reason::Protocol, Reason::Full, Reason::Namesake] {
-            for is_theirs in [false, true] {
+            for is_remote in [false, true] {
                 let found = alarm_after(60, |status, _| {
-                    (status.gossip, status.refusal) =
-                        (GossipStatus::Dead, Some(LinkRefusal { reason, is_remote: is_theirs }));
+                    (status.gossip, status.refusal) = (GossipStatus::Dead, Some(LinkRefusal { reason, is_remote }));
                 });
                 assert!(found.is_none_or(|(name, removes)| name != "member_down" && !removes), "{reason:?}");
             }

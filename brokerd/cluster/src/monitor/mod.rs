@@ -17,7 +17,7 @@ use brokerd_base::registry::Boxed;
 use brokerd_base::time::wall_millis;
 use platform::watch;
 use proto::peer::MemberRow;
-use proto::peer::member_row::State as Told;
+use proto::peer::member_row::State as RowState;
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 
@@ -372,10 +372,10 @@ impl Monitor {
             node: self.core.parts.identity.node.clone(),
             generation: own.generation,
             state: match own.state {
-                _ if own.has_stopped => Told::Stopped,
-                PublishedState::Joining => Told::Joining,
-                PublishedState::Ready => Told::Up,
-                PublishedState::Leaving => Told::Leaving,
+                _ if own.has_stopped => RowState::Stopped,
+                PublishedState::Joining => RowState::Joining,
+                PublishedState::Ready => RowState::Up,
+                PublishedState::Leaving => RowState::Leaving,
             }
             .into(),
             address: own.address.to_string(),
@@ -389,8 +389,8 @@ impl Monitor {
             let status = peer.status.lock();
             // List only members that have authenticated. A node known only from gossip may no longer exist.
             let state = match status.state(&peer.name) {
-                MemberState::Joining if status.is_authenticated => Told::Joining,
-                MemberState::Up => Told::Up,
+                MemberState::Joining if status.is_authenticated => RowState::Joining,
+                MemberState::Up => RowState::Up,
                 MemberState::Joining | MemberState::Leaving | MemberState::Down => {
                     rows[0].misses_member |= is_counted;
                     continue;

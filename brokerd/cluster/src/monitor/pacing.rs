@@ -47,8 +47,8 @@ pub(super) struct Pacer {
 }
 
 impl Pacer {
-    pub(super) const fn new(now: Instant, longest: Duration) -> Self {
-        Self { due: now, max_stall_grace: longest, grace_until: None, grace: Duration::ZERO, list_sent_at: now }
+    pub(super) const fn new(now: Instant, max_stall_grace: Duration) -> Self {
+        Self { due: now, max_stall_grace, grace_until: None, grace: Duration::ZERO, list_sent_at: now }
     }
 
     /// In a large cluster, an overloaded node batches changes. Each new member list goes to all peers and triggers a

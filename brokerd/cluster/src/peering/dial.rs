@@ -249,9 +249,9 @@ pub(crate) fn on_lease_response(core: &Core, peer: &Peer, answer: &proto::peer::
 
 fn on_forward_ack(core: &Core, peer: &Peer, ack: &ForwardAck) {
     let (acked, is_relieved) = core.hot.with_queue(peer.slot, |queue| queue.on_ack(ack));
-    let Acked { settled, in_doubt: doubted } = acked;
-    core.parts.counters.add(Metric::MessagesForwardAcked, (settled.len() + doubted.len()) as u64);
-    core.hold_orphans(&peer.name, doubted);
+    let Acked { settled, in_doubt } = acked;
+    core.parts.counters.add(Metric::MessagesForwardAcked, (settled.len() + in_doubt.len()) as u64);
+    core.hold_orphans(&peer.name, in_doubt);
     settle(&*core.parts.mailboxes, settled);
     if is_relieved {
         core.parts.mailboxes.uncongested();

@@ -61,8 +61,8 @@ mod tests {
     #[test]
     fn only_a_stream_of_rows_is_acknowledged_late() {
         let (start, gap) = (Instant::now(), Duration::from_millis(400));
-        let waits = |takes_acks, gap, gaps_until_due, times: [u32; 3]| {
-            let mut asking = LeasePoll { accepts_acks: takes_acks, ..LeasePoll::default() };
+        let waits = |accepts_acks, gap, gaps_until_due, times: [u32; 3]| {
+            let mut asking = LeasePoll { accepts_acks, ..LeasePoll::default() };
             times.map(|gaps| {
                 asking.due = Some(start + gap * (gaps + gaps_until_due));
                 asking.defer_ack(gap, start + gap * gaps)

@@ -230,8 +230,8 @@ mod tests {
     fn has(whole: &Index, filter: &str) -> bool {
         whole.holders(filter).1.contains(PeerSlot(3))
     }
-    fn of_peer(whole: &Index) -> PeerIndex<'_> {
-        PeerIndex { global: whole, peer: PeerSlot(3) }
+    fn of_peer(global: &Index) -> PeerIndex<'_> {
+        PeerIndex { global, peer: PeerSlot(3) }
     }
 
     #[test]

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use platform::watch;
 use proto::peer::Link;
-use proto::peer::member_row::State as Told;
+use proto::peer::member_row::State as RowState;
 use proto::peer::refused::Reason;
 use tokio::net::UdpSocket;
 use tokio::task::JoinSet;
@@ -109,11 +109,11 @@ impl Cluster {
         } else {
             Some(UdpSocket::bind(self.shared.bound).await.map_err(|error| error.to_string())?)
         };
-        let own = &self.shared.core.local;
-        let before = own.lock().generation.max(seen);
-        own.lock().generation = (self.shared.next_generation)(before).max(before + 1);
+        let local = &self.shared.core.local;
+        let before = local.lock().generation.max(seen);
+        local.lock().generation = (self.shared.next_generation)(before).max(before + 1);
         let begun = self.shared.start_membership(socket, seeds, peers).await.map_err(|error| error.to_string())?;
-        own.lock().has_left = false;
+        local.lock().has_left = false;
         Ok(begun)
     }
 
@@ -203,7 +203,7 @@ impl Cluster {
         for peer in core.all_peers() {
             let status = peer.status.lock();
             let counts = !matches!(status.state(&peer.name), MemberState::Down | MemberState::Leaving);
-            let sees_this_node = status.listed_state(&core.parts.identity.node, generation) == Some(Told::Up);
+            let sees_this_node = status.listed_state(&core.parts.identity.node, generation) == Some(RowState::Up);
             if (counts || *peer.name == *seed) && !sees_this_node {
                 names.insert(peer.name.to_string());
             }

@@ -23,7 +23,7 @@ use brokerd_config as config;
 use bytes::Bytes;
 use platform::watch;
 use tokio::net::{TcpListener, UdpSocket};
-use tokio::sync::Mutex as Turn;
+use tokio::sync::Mutex as AsyncMutex;
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 
@@ -107,9 +107,9 @@ pub(super) struct Shared {
     pub(super) checked_tx: watch::Sender<u64>,
     pub(super) failed_tx: watch::Sender<Option<String>>,
     /// Tasks that run until the cluster stops: the peer port and the barrier.
-    pub(super) tasks: Turn<JoinSet<()>>,
+    pub(super) tasks: AsyncMutex<JoinSet<()>>,
     /// `None` after a leave, until the next join.
-    pub(super) membership: Turn<Option<Membership>>,
+    pub(super) membership: AsyncMutex<Option<Membership>>,
 }
 
 pub(super) struct Membership {
@@ -171,8 +171,8 @@ impl Cluster {
             ready_tx: watch::Sender::new(false),
             checked_tx: watch::Sender::new(0),
             failed_tx: watch::Sender::new(None),
-            tasks: Turn::default(),
-            membership: Turn::default(),
+            tasks: AsyncMutex::default(),
+            membership: AsyncMutex::default(),
         });
         let membership = shared.start_membership(socket, inputs.seeds, &inputs.peers).await?;
         *shared.membership.lock().await = Some(membership);

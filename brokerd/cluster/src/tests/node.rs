@@ -201,7 +201,7 @@ impl Node {
     pub(super) async fn start_with(name: &str, plan: NodeOptions) -> Self {
         let listener = TcpListener::bind(("127.0.0.1", 0)).await.unwrap();
         let address = listener.local_addr().unwrap();
-        let (post, metrics) = (Arc::new(MockMailboxes::default()), Metrics::default());
+        let (mock, metrics) = (Arc::new(MockMailboxes::default()), Metrics::default());
         let mut settings = settings(plan.cluster, plan.secret);
         (plan.settings)(&mut settings);
         let parts = Parts {
@@ -216,7 +216,7 @@ impl Node {
             version: "test".to_owned(),
             time: brokerd_base::time::NodeClock::start(),
             index: Arc::new(Index::default()),
-            mailboxes: post.clone(),
+            mailboxes: mock.clone(),
             counters: SharedCounters::new(metrics.block()),
         };
         let limits = Limits { max_messages: plan.max_retained, max_bytes: 1 << 30 };
@@ -231,7 +231,7 @@ impl Node {
         let members_tx = watch::Sender::new(Members::default());
         let (ready_tx, ready_rx) = watch::channel(false);
         let (failed_tx, failed_rx) = watch::channel(None);
-        let (looked_tx, looked_rx) = watch::channel(0);
+        let (checked_tx, checked_rx) = watch::channel(0);
         let monitor = Monitor {
             core: core.clone(),
             members: members_tx.subscribe(),
@@ -239,7 +239,7 @@ impl Node {
             registry: Arc::new(NoOp),
             ready_tx,
             failed_tx,
-            checked_tx: looked_tx,
+            checked_tx,
             has_seeds: plan.has_seeds,
             search_status: SearchStatus::unknown(),
             started_at: Instant::now(),
@@ -255,18 +255,7 @@ impl Node {
         let for_rows = core.clone();
         tasks.spawn(async move { forward::run(&for_rows).await });
         let name = name.to_owned();
-        Self {
-            name,
-            core,
-            mock: post,
-            address,
-            members_tx,
-            ready_rx,
-            metrics,
-            failed_rx,
-            checked_rx: looked_rx,
-            _tasks: tasks,
-        }
+        Self { name, core, mock, address, members_tx, ready_rx, metrics, failed_rx, checked_rx, _tasks: tasks }
     }
 
     pub(super) fn as_member(&self) -> GossipMember {

@@ -170,7 +170,7 @@ impl Listeners {
     pub(super) fn accept(&self, listener: Arc<Listener>, listening: Listening) -> SocketState {
         let (stop, clients, listening) = (self.shutdown.child_token(), self.clients.clone(), Arc::new(listening));
         listener.set_state(State::Running);
-        let (stopped, (over, is_over), socket) = (stop.clone(), oneshot::channel(), Arc::downgrade(&listening));
+        let (stopped, (over, task_done), socket) = (stop.clone(), oneshot::channel(), Arc::downgrade(&listening));
         self.clients.run(brokerd_base::boxed(async move {
             tokio::select! {
                 biased;
@@ -180,7 +180,7 @@ impl Listeners {
             drop(listening);
             let _ = over.send(()); // unblocks `hang_up`
         }));
-        SocketState::Listening { socket, stop, task_done: is_over }
+        SocketState::Listening { socket, stop, task_done }
     }
 
     pub async fn start(&self, id: &str) -> Result<(), ControlError> {
@@ -409,9 +409,9 @@ fn crl_warning(config: &config::Listener, loaded: &LoadedTls) -> Option<String> 
 /// Closes a socket. Returns whether it was listening.
 pub(super) async fn close_socket(socket: &mut SocketState) -> bool {
     match std::mem::replace(socket, SocketState::Closed) {
-        SocketState::Listening { stop, task_done: is_over, .. } => {
+        SocketState::Listening { stop, task_done, .. } => {
             stop.cancel();
-            let _ = is_over.await; // returns at once, even if the worker has ended
+            let _ = task_done.await; // returns at once, even if the worker has ended
             true
         }
         SocketState::Bound(_) | SocketState::Closed => false,

@@ -267,8 +267,8 @@ pub struct Connected {
 impl Connected {
     fn new(peer: SocketAddr, listener: Arc<Listener>) -> Self {
         listener.shared.connections.fetch_add(1, Ordering::Relaxed);
-        let cut = listener.shared.stop_count.load(Ordering::Acquire);
-        Self { ip: peer.ip(), port: peer.port(), listener, stop_count: cut }
+        let stop_count = listener.shared.stop_count.load(Ordering::Acquire);
+        Self { ip: peer.ip(), port: peer.port(), listener, stop_count }
     }
     /// Adopts the current configuration of the listener, after a reload.
     pub fn follow_reload(&mut self) {

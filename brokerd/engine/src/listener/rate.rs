@@ -55,8 +55,8 @@ impl RateLimiter {
         Self::from_rates(each, Rates::default())
     }
 
-    fn from_rates(each: Rates, total: Rates) -> Option<Self> {
-        if (each, total) == Default::default() {
+    fn from_rates(per_client: Rates, total: Rates) -> Option<Self> {
+        if (per_client, total) == Default::default() {
             return None;
         }
         let bytes = |rates: Rates, part: u64| {
@@ -65,9 +65,9 @@ impl RateLimiter {
         };
         // An eighth of a second for one client. A millisecond of the total rate, because a thousand clients may send at
         // once.
-        let at_once = bytes(each, 8).min(bytes(total, 1000)).max(MIN_READ);
+        let at_once = bytes(per_client, 8).min(bytes(total, 1000)).max(MIN_READ);
         Some(Self {
-            per_client: each,
+            per_client,
             total,
             buckets: Default::default(),
             read_size: usize::try_from(at_once).unwrap_or(usize::MAX),

@@ -181,17 +181,17 @@ impl Readiness {
 
     /// Registers the socket for a task. `is_known` means that the epoll instance already has the socket.
     fn register_task(&self, socket: RawFd, interest: Interest, is_known: bool) -> io::Result<()> {
-        let place = self.0.lock().slot;
+        let slot = self.0.lock().slot;
         let mut source = SourceFd(&socket);
         let new = with_tasks(|tasks| {
-            let at = place.unwrap_or_else(|| tasks.waiting.insert(self.0.clone()));
+            let at = slot.unwrap_or_else(|| tasks.waiting.insert(self.0.clone()));
             let token = Token(TASK_BIT | at);
             let told = if is_known {
                 tasks.registry.reregister(&mut source, token, interest)
             } else {
                 tasks.registry.register(&mut source, token, interest)
             };
-            if told.is_err() && place.is_none() {
+            if told.is_err() && slot.is_none() {
                 tasks.waiting.remove(at);
             }
             told.map(|()| at)

@@ -57,13 +57,13 @@ impl Tls {
     /// `partial` contains bytes that were read together with a PROXY header.
     pub(super) fn new(config: Arc<ServerConfig>, partial: Vec<u8>) -> io::Result<Self> {
         let connection = UnbufferedServerConnection::new(config).map_err(io::Error::other)?;
-        let is_fed = !partial.is_empty();
+        let has_early_input = !partial.is_empty();
         Ok(Self {
             connection,
             partial,
             plain: Vec::new(),
             unsent: Vec::new(),
-            has_early_input: is_fed,
+            has_early_input,
             is_full: false,
             has_begun: false,
             has_ended: false,

@@ -54,7 +54,7 @@ pub(super) struct WebSocket {
 
 impl WebSocket {
     /// `most` limits the size of a message. It may be generous, because messages are not buffered.
-    pub(super) fn new(unread: Vec<u8>, most: u64) -> Self {
+    pub(super) fn new(unread: Vec<u8>, max_message_size: u64) -> Self {
         Self {
             unread,
             header: [0; MAX_HEADER],
@@ -65,7 +65,7 @@ impl WebSocket {
             is_final: true,
             is_in_message: false,
             message_size: 0,
-            max_message_size: most,
+            max_message_size,
             control: Vec::new(),
             out_header: [0; 10],
             out_header_left: 0,

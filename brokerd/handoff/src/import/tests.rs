@@ -95,8 +95,8 @@ async fn failed_node() -> (TempDir, Sessions) {
     let owner = Store::embedded(store::copied_memory(), Settings::default()).unwrap();
     let outgoing = owner.copies().unwrap();
     outgoing.count_commits();
-    for name in ["a", "b", "c"] {
-        let claim = Claim { client_id: name.into(), epoch: 1, node: "n".into(), is_clean: true, held: None };
+    for client_id in ["a", "b", "c"] {
+        let claim = Claim { client_id: client_id.into(), epoch: 1, node: "n".into(), is_clean: true, held: None };
         let (sid, id) = (owner.claim(claim).await.unwrap().sid, |id| PacketId::new(id).unwrap());
         let state = [
             Op::Released { sid, epoch: 1, seq: 1, packet_id: id(1) },
@@ -104,7 +104,7 @@ async fn failed_node() -> (TempDir, Sessions) {
             Op::Sent { sid, epoch: 1, seq: 49, packet_id: id(3) },
             Op::Released { sid, epoch: 1, seq: 50, packet_id: id(4) },
             Op::Received { sid, epoch: 1, packet_id: id(9) },
-            Op::SaveSession { sid, epoch: 1, record: Box::new(record(name)) },
+            Op::SaveSession { sid, epoch: 1, record: Box::new(record(client_id)) },
         ];
         owner.write((2..50).flat_map(|seq| enqueue(sid, seq)).chain(state).collect()).await.unwrap();
     }

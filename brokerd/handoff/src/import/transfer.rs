@@ -124,21 +124,22 @@ pub(super) struct Transfer<'a> {
 impl<'a> Transfer<'a> {
     pub(super) async fn begin(
         own: &'a Store,
-        held: &'a Arc<dyn ReplicaStore>,
+        replica: &'a Arc<dyn ReplicaStore>,
         cluster: u64,
         store: u64,
     ) -> Result<Self, StoreError> {
-        let (ahead, is_short) = read_replica(held, |held| Ok((held.seal()?, held.is_short_of_space()))).await?;
-        let (moved, is_stale) = (held.moved(), held.commits() == Some(0));
-        let mut earlier = BTreeMap::new();
+        let (clock_offset, is_short) =
+            read_replica(replica, |held| Ok((held.seal()?, held.is_short_of_space()))).await?;
+        let (moved, is_stale) = (replica.moved(), replica.commits() == Some(0));
+        let mut resumed = BTreeMap::new();
         if let Some(moved) = moved {
             let sessions = moved_sessions(own, store, moved, true).await?;
-            earlier.extend(sessions.into_iter().map(|head| (head.client_id.clone(), head)));
+            resumed.extend(sessions.into_iter().map(|head| (head.client_id.clone(), head)));
         }
-        let anchor = match earlier.remove(&anchor_name(store)) {
+        let anchor = match resumed.remove(&anchor_name(store)) {
             Some(head) => (head.sid, last_message(&head)),
             None if moved.is_some() && !is_stale => {
-                read_replica(held, |held| held.set_stale()).await?;
+                read_replica(replica, |held| held.set_stale()).await?;
                 let why = "the store of this node has lost the messages that an interrupted import had moved there";
                 return Err(StoreError::Damaged("the replica".into(), why.into()));
             }
@@ -147,21 +148,10 @@ impl<'a> Transfer<'a> {
         };
         let mut copied = moved.unwrap_or_default();
         copied.target = copied.target.max(anchor.0);
-        let reached = if is_stale { Sid::default() } else { copied.entry.0 };
+        let last_source = if is_stale { Sid::default() } else { copied.entry.0 };
         let is_moving = moved.is_some() || is_short && own.caps().survives != Survives::Nothing;
         let mark = import_mark(cluster, store);
-        Ok(Self {
-            own,
-            replica: held,
-            mark,
-            clock_offset: ahead,
-            anchor,
-            resumed: earlier,
-            last_source: reached,
-            is_moving,
-            copied,
-            unreleased: 0,
-        })
+        Ok(Self { own, replica, mark, clock_offset, anchor, resumed, last_source, is_moving, copied, unreleased: 0 })
     }
 
     /// Converts a time of the replica to this node's wall clock.
@@ -171,8 +161,8 @@ impl<'a> Transfer<'a> {
 
     /// Copies the shared messages. Call this before [`Self::copy_sessions`].
     pub(super) async fn copy_bodies(&mut self) -> Result<(), StoreError> {
-        let held = self.replica;
-        let read_page = |after| read_replica(held, move |held| held.bodies(after, WRITE_BYTES / 2));
+        let replica = self.replica;
+        let read_page = |after| read_replica(replica, move |held| held.bodies(after, WRITE_BYTES / 2));
         let mut page = read_page(self.copied.body).await?;
         while let Some(&(last, _)) = page.last() {
             let mut ops = Vec::with_capacity(2 * page.len());
@@ -258,8 +248,8 @@ impl<'a> Transfer<'a> {
 
     async fn copy_queues(&mut self, targets: &BTreeMap<Sid, Target>) -> Result<(), StoreError> {
         let (Some(&first), Some(&last)) = (targets.keys().next(), targets.keys().next_back()) else { return Ok(()) };
-        let held = self.replica;
-        let read_page = |after| read_replica(held, move |held| held.entries(after, last, WRITE_BYTES));
+        let replica = self.replica;
+        let read_page = |after| read_replica(replica, move |held| held.entries(after, last, WRITE_BYTES));
         let mut page = read_page((first, 0)).await?;
         while let Some(end) = page.last().map(|(source, seq, _)| (*source, *seq)) {
             let (mut ops, mut copied) = (Vec::with_capacity(page.len()), self.copied);

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use brokerd_base::time::wall_millis;
-use proto::admin::node_answer::Answer as Said;
+use proto::admin::node_answer::Answer as Reply;
 use proto::admin::node_question::Question;
 use proto::admin::{Alarm, Nothing};
 use serde::Serialize;
@@ -72,7 +72,7 @@ pub(super) async fn list(node: &Node, call: &Call) -> Result<Answer, ApiError> {
     };
     let mut gathering = JsonRows::default();
     for (of, said) in node.ask(question, Target::All).await? {
-        let Said::Alarms(alarms) = said else { continue };
+        let Reply::Alarms(alarms) = said else { continue };
         for alarm in &alarms.rows {
             gathering.push(row(&of, alarm, wall_millis()))?;
         }

@@ -1,6 +1,6 @@
 //! The changes of all nodes in the format of EMQX's audit log, newest first.
 
-use proto::admin::node_answer::Answer as Said;
+use proto::admin::node_answer::Answer as Reply;
 use proto::admin::node_question::Question;
 use proto::admin::{AuditRow, ListQuestion, Select};
 use serde::Serialize;
@@ -182,7 +182,7 @@ pub(super) async fn list(node: &Node, call: &Call) -> Result<Answer, ApiError> {
     let (mut pages, most) = (node.pages(Question::Audit(list), whom, 0)?, page.end() as usize);
     let (mut rows, mut count): (Vec<(String, AuditRow)>, u64) = (Vec::new(), 0);
     while let Some((of, answer)) = pages.next().await? {
-        let Some(Said::Audit(audit)) = answer.answer else { continue };
+        let Some(Reply::Audit(audit)) = answer.answer else { continue };
         let wanted = audit.rows.into_iter().filter(|found| filter.matches(&row(&of, found)));
         let before = rows.len();
         rows.extend(wanted.map(|row| (of.clone(), row)));

@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 
 use proto::admin::Nothing;
-use proto::admin::node_answer::Answer as Said;
+use proto::admin::node_answer::Answer as Reply;
 use proto::admin::node_question::Question;
 use serde_json::json;
 
@@ -34,7 +34,7 @@ pub(super) async fn authz(node: &Node, call: &Call) -> Result<Answer, ApiError> 
 async fn status(node: &Node, names: &Names) -> Result<Answer, ApiError> {
     let (mut sum, mut of_nodes, mut states) = (BTreeMap::<&str, u64>::new(), Vec::new(), Vec::new());
     for (of, said) in node.ask(Question::Metrics(Nothing {}), Target::All).await? {
-        let Said::Numbers(numbers) = said else { continue };
+        let Reply::Numbers(numbers) = said else { continue };
         let value =
             |own: &str| numbers.numbers.iter().find(|number| number.name == own).map_or(0, |number| number.value);
         let own: BTreeMap<&str, u64> = names.iter().map(|(name, own)| (*name, value(own))).collect();

@@ -2,7 +2,7 @@
 //! here, and are listed only on request. Scripts would take them for general bans.
 
 use hyper::StatusCode;
-use proto::admin::node_answer::Answer as Said;
+use proto::admin::node_answer::Answer as Reply;
 use proto::admin::node_question::Question;
 use proto::admin::{Ban, BanOrder, Bans, IdentityChanged, ListQuestion};
 use serde::de::IgnoredAny;
@@ -91,7 +91,7 @@ fn parse_until(until: Option<Value>) -> Result<u64, ApiError> {
 
 async fn fetch_bans(node: &Node) -> Result<Vec<Bans>, ApiError> {
     let said = node.ask(Question::Bans(ListQuestion::default()), Target::One(node.asker.name())).await?;
-    Ok(said.into_iter().filter_map(|(_, said)| if let Said::Bans(bans) = said { Some(bans) } else { None }).collect())
+    Ok(said.into_iter().filter_map(|(_, said)| if let Reply::Bans(bans) = said { Some(bans) } else { None }).collect())
 }
 
 /// The general bans, or those of a tenant, or all.
@@ -180,7 +180,7 @@ async fn execute(node: &Node, order: BanOrder) -> Result<IdentityChanged, ApiErr
     let wrong =
         |refusal: ApiError| if refusal.code == "INTERNAL_ERROR" { ApiError::bad(refusal.message) } else { refusal };
     match said.map_err(wrong)?.pop() {
-        Some((_, Said::IdentitiesChanged(mut changed))) if !changed.rows.is_empty() => Ok(changed.rows.remove(0)),
+        Some((_, Reply::IdentitiesChanged(mut changed))) if !changed.rows.is_empty() => Ok(changed.rows.remove(0)),
         _ => Err(ApiError::bad("unsupported answer of another version")),
     }
 }

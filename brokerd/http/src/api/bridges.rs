@@ -1,7 +1,7 @@
 //! The bridges, each as reported by the node that runs it. EMQX's fields come first.
 
 use brokerd_base::time::wall_millis;
-use proto::admin::node_answer::Answer as Said;
+use proto::admin::node_answer::Answer as Reply;
 use proto::admin::node_question::Question;
 use proto::admin::{Bridge, Nothing};
 use proto::lists::{Rows, bridge_kind};
@@ -60,8 +60,9 @@ impl Row {
 }
 
 /// One row for each bridge, from the answers of all nodes. A bridge that two nodes run has both rows.
-pub(crate) fn rows(said: Vec<(String, Said)>) -> Vec<Row> {
-    let of_node = |(node, said): (String, Said)| Bridge::of(said).into_iter().map(move |it| Row::new(node.clone(), it));
+pub(crate) fn rows(said: Vec<(String, Reply)>) -> Vec<Row> {
+    let of_node =
+        |(node, said): (String, Reply)| Bridge::of(said).into_iter().map(move |it| Row::new(node.clone(), it));
     let mut rows: Vec<Row> = said.into_iter().flat_map(of_node).collect();
     rows.sort_by_cached_key(|row| (row.name.clone(), row.node.is_none(), row.node.clone()));
     rows.dedup_by(|row, previous| row.name == previous.name && row.node.is_none());

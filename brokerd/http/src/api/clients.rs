@@ -3,7 +3,7 @@
 use std::net::SocketAddr;
 
 use hyper::StatusCode;
-use proto::admin::node_answer::Answer as Said;
+use proto::admin::node_answer::Answer as Reply;
 use proto::admin::node_question::Question;
 use proto::admin::{Client, ListQuestion, Select};
 use proto::lists::Rows;
@@ -148,7 +148,7 @@ async fn kick_client(node: &Node, client_id: &str) -> Result<bool, ApiError> {
     let (mut pages, mut had) = (node.command(Question::Kick(client_id.to_owned()), Target::All)?, false);
     loop {
         match pages.next().await {
-            Ok(Some((_, answer))) => had |= matches!(answer.answer, Some(Said::Kicked(true))),
+            Ok(Some((_, answer))) => had |= matches!(answer.answer, Some(Reply::Kicked(true))),
             Ok(None) => return Ok(had),
             Err(_) if had => return Ok(true),
             Err(why) => return Err(why),

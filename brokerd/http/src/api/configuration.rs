@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use proto::admin::node_answer::Answer as Said;
+use proto::admin::node_answer::Answer as Reply;
 use proto::admin::node_question::Question;
 use proto::admin::{Nothing, Setting};
 use serde::Serialize;
@@ -47,12 +47,12 @@ fn rows(nodes: &[(String, Vec<Setting>)]) -> Vec<Row<'_>> {
 }
 
 pub(super) async fn get(node: &Node, _: &Call) -> Result<Answer, ApiError> {
-    let settings = |(of, said)| if let Said::Settings(settings) = said { Some((of, settings.rows)) } else { None };
+    let settings = |(of, said)| if let Reply::Settings(settings) = said { Some((of, settings.rows)) } else { None };
     let nodes =
         Vec::from_iter(node.ask(Question::Settings(Nothing {}), Target::All).await?.into_iter().filter_map(settings));
     let mut pending = Vec::new();
     for (of, said) in node.ask(Question::Alarms(Nothing {}), Target::All).await? {
-        let Said::Alarms(alarms) = said else { continue };
+        let Reply::Alarms(alarms) = said else { continue };
         let keys = alarms.rows.iter().filter(|alarm| alarm.name == "restart_pending");
         pending.extend(keys.map(|alarm| json!({ "node": of, "keys": Vec::from_iter(alarm.subject.split(", ")) })));
     }

@@ -3,7 +3,7 @@
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use hyper::StatusCode;
-use proto::admin::node_answer::Answer as Said;
+use proto::admin::node_answer::Answer as Reply;
 use proto::admin::node_question::Question;
 use proto::admin::rejected_order::What;
 use proto::admin::{RejectedMessage, RejectedMessages, RejectedOrder};
@@ -63,8 +63,8 @@ async fn ask(
     let mut found = Vec::new();
     for (of, said) in node.command(Question::BridgeRejected(order.clone()), whom)?.all().await? {
         match said {
-            Said::BridgeRejected(page) if page.is_found && page.why.is_empty() => found.push((of, page)),
-            Said::BridgeRejected(page) if page.is_found => {
+            Reply::BridgeRejected(page) if page.is_found && page.why.is_empty() => found.push((of, page)),
+            Reply::BridgeRejected(page) if page.is_found => {
                 return Err(ApiError::new(StatusCode::SERVICE_UNAVAILABLE, "SERVICE_UNAVAILABLE", page.why));
             }
             _ => {}

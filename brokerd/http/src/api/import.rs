@@ -3,7 +3,7 @@
 
 use std::collections::HashSet;
 
-use proto::admin::node_answer::Answer as Said;
+use proto::admin::node_answer::Answer as Reply;
 use proto::admin::node_question::Question;
 use proto::admin::{IdentitiesImported, IdentityImport, ImportedIdentity};
 use serde_json::json;
@@ -102,7 +102,7 @@ pub(super) async fn import(node: &Node, call: &Call) -> Result<Answer, ApiError>
 /// Sends the rows to this node only, which informs the others.
 async fn execute(node: &Node, import: IdentityImport) -> Result<IdentitiesImported, ApiError> {
     let said = node.command(Question::IdentityImport(import), Target::One(node.asker.name()))?.all().await?.pop();
-    let Some((_, Said::IdentitiesImported(imported))) = said else {
+    let Some((_, Reply::IdentitiesImported(imported))) = said else {
         return Err(ApiError::bad("unsupported answer of another version"));
     };
     match imported.mistakes.first() {

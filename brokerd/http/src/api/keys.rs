@@ -5,7 +5,7 @@ use brokerd_admin::grpc::Role;
 use brokerd_base::time::wall_millis;
 use hyper::StatusCode;
 use proto::admin::admin_order::What;
-use proto::admin::node_answer::Answer as Said;
+use proto::admin::node_answer::Answer as Reply;
 use proto::admin::node_question::Question;
 use proto::admin::{AdminOrder, Administrator, Admins};
 use serde::de::IgnoredAny;
@@ -139,7 +139,7 @@ pub(super) async fn ask(node: &Node, call: &Call, question: Question) -> Result<
         return Err(ApiError::new(StatusCode::UNAUTHORIZED, "API_KEY_NOT_ALLOW", why));
     }
     match node.command(question, Target::One(node.asker.name()))?.all().await?.pop() {
-        Some((_, Said::Admins(admins))) => Ok(admins),
+        Some((_, Reply::Admins(admins))) => Ok(admins),
         _ => Err(ApiError::bad("unsupported answer of another version")),
     }
 }

@@ -1,7 +1,7 @@
 use std::collections::BTreeMap;
 
 use proto::admin::listener_order::What;
-use proto::admin::node_answer::Answer as Said;
+use proto::admin::node_answer::Answer as Reply;
 use proto::admin::node_question::Question;
 use proto::admin::{Listener, ListenerOrder, Nothing};
 use proto::lists::Rows;
@@ -98,7 +98,7 @@ pub(super) async fn control(node: &Node, call: &Call) -> Result<Answer, ApiError
     let order = ListenerOrder { id: id.to_owned(), what: what.into() };
     let mut is_found = false;
     for (of, said) in node.command(Question::Listener(order), Target::All)?.all().await? {
-        let Said::Ordered(ordered) = said else { continue };
+        let Reply::Ordered(ordered) = said else { continue };
         is_found |= ordered.is_found;
         if ordered.is_found && !ordered.why.is_empty() {
             return Err(ApiError::bad(format!("`{of}`: {}", ordered.why)));

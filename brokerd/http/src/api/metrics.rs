@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use proto::admin::Nothing;
-use proto::admin::node_answer::Answer as Said;
+use proto::admin::node_answer::Answer as Reply;
 use proto::admin::node_question::Question;
 use serde_json::{Map, Value};
 
@@ -67,8 +67,8 @@ pub(super) async fn metrics_of_node(node: &Node, call: &Call) -> Result<Answer, 
 }
 
 /// The metrics in an answer, including their aliases.
-fn with_aliases(said: Said) -> Option<Vec<(String, u64)>> {
-    let Said::Numbers(numbers) = said else { return None };
+fn with_aliases(said: Reply) -> Option<Vec<(String, u64)>> {
+    let Reply::Numbers(numbers) = said else { return None };
     let all = numbers.numbers.into_iter().flat_map(|number| {
         let others: Vec<_> = aliases(&number.name).map(|name| (name.to_owned(), number.value)).collect();
         others.into_iter().chain([(number.name, number.value)])

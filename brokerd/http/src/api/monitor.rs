@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use brokerd_base::time::wall_millis;
 use brokerd_cluster::MemberState;
-use proto::admin::node_answer::Answer as Said;
+use proto::admin::node_answer::Answer as Reply;
 use proto::admin::node_question::Question;
 use proto::admin::{History, HistoryQuestion, Nothing};
 use serde::Serialize;
@@ -58,7 +58,7 @@ async fn fetch_history(node: &Node, seconds: u64) -> ClusterHistory {
     let (said, silent) = poll_nodes(node, Question::History(question.clone()), TIMEOUT_MS).await;
     let mut gone = BTreeSet::new();
     for (_, said) in &said {
-        gone.extend(if let Said::History(past) = said { past.others.clone() } else { Vec::new() });
+        gone.extend(if let Reply::History(past) = said { past.others.clone() } else { Vec::new() });
     }
     let mut nodes: Vec<NodeHistory> = said.into_iter().filter_map(|(of, said)| parse_history(of, said, step)).collect();
     gone.retain(|of| nodes.iter().all(|told| told.node != *of));
@@ -78,10 +78,10 @@ async fn fetch_history(node: &Node, seconds: u64) -> ClusterHistory {
 }
 
 /// The history of an unreachable node, as other nodes have recorded it. `None` without data for this time.
-fn merge_from_peers(node: String, said: Vec<(String, Said)>, step: u64) -> Option<NodeHistory> {
+fn merge_from_peers(node: String, said: Vec<(String, Reply)>, step: u64) -> Option<NodeHistory> {
     let mut series: BTreeMap<String, Series> = BTreeMap::new();
     // Earlier versions answer with their own history instead.
-    let is_it = |said: &Said| matches!(said, Said::History(past) if past.of == node);
+    let is_it = |said: &Reply| matches!(said, Reply::History(past) if past.of == node);
     let lines = said
         .into_iter()
         .filter(|(_, said)| is_it(said))
@@ -95,8 +95,8 @@ fn merge_from_peers(node: String, said: Vec<(String, Said)>, step: u64) -> Optio
     is_known.then(|| NodeHistory { series, ..NodeHistory::without_data(node, "") })
 }
 
-fn parse_history(node: String, said: Said, step: u64) -> Option<NodeHistory> {
-    let Said::History(History { rows, step_ms, .. }) = said else { return None };
+fn parse_history(node: String, said: Reply, step: u64) -> Option<NodeHistory> {
+    let Reply::History(History { rows, step_ms, .. }) = said else { return None };
     if step_ms != step {
         let missing = "it records other intervals, because it runs another version".to_owned();
         return Some(NodeHistory::without_data(node, &missing));
@@ -173,7 +173,7 @@ fn row(past: &ClusterHistory, at: usize) -> serde_json::Map<String, Value> {
 pub(super) async fn current(node: &Node, _: &Call) -> Result<Answer, ApiError> {
     let mut said = serde_json::Map::new();
     for (_, stats) in node.ask(Question::Stats(Nothing {}), Target::All).await? {
-        let Said::Numbers(numbers) = stats else { continue };
+        let Reply::Numbers(numbers) = stats else { continue };
         for (name, own) in GAUGES {
             let value = numbers.numbers.iter().find(|number| number.name == *own).map_or(0, |number| number.value);
             let so_far = said.get(*name).and_then(Value::as_u64).unwrap_or(0);
@@ -239,7 +239,7 @@ mod tests {
     fn peer_records_merge_into_one_series() {
         let said = |of: &str, values: &[f32]| {
             let rows = vec![proto::admin::Series { name: "x".into(), values: values.to_vec() }];
-            ("any".to_owned(), Said::History(History { rows, step_ms: STEP_MS, of: of.into(), ..History::default() }))
+            ("any".to_owned(), Reply::History(History { rows, step_ms: STEP_MS, of: of.into(), ..History::default() }))
         };
         let nan = f32::NAN;
         let all = vec![said("b", &[1.0, nan, nan]), said("b", &[nan, 2.0, nan]), said("", &[7.0, 7.0, 7.0])];

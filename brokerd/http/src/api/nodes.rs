@@ -1,6 +1,6 @@
 use brokerd_cluster::{Member, MemberState};
 use proto::admin::Nothing;
-use proto::admin::node_answer::Answer as Said;
+use proto::admin::node_answer::Answer as Reply;
 use proto::admin::node_question::Question;
 use serde::Serialize;
 
@@ -97,16 +97,16 @@ async fn rows(node: &Node, whom: Target<'_>) -> Result<Vec<Row>, ApiError> {
         for (name, said) in node.ask(question, whom).await? {
             let Some(row) = rows.iter_mut().find(|row| row.node == name) else { continue };
             match said {
-                Said::Node(info) => {
+                Reply::Node(info) => {
                     row.uptime = Some(info.now.saturating_sub(info.started_at));
                     let load = |at: usize| info.load.get(at).copied();
                     (row.load1, row.load5, row.load15) = (load(0), load(1), load(2));
                     row.max_fds = Some(info.max_files).filter(|most| *most > 0);
                 }
-                Said::Count(count) => {
+                Reply::Count(count) => {
                     (row.connections, row.live_connections) = (Some(count.total), Some(count.connected));
                 }
-                Said::Numbers(numbers) => {
+                Reply::Numbers(numbers) => {
                     let of =
                         |name: &str| numbers.numbers.iter().find(|it| it.name == name).map(|it| format_size(it.value));
                     (row.memory_used, row.memory_total) = (of("memory.used.bytes"), of("memory.limit.bytes"));

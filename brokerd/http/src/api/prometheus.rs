@@ -5,7 +5,7 @@ use std::fmt::Write;
 use brokerd_admin::health::Figure;
 use hyper::StatusCode;
 use proto::admin::Nothing;
-use proto::admin::node_answer::Answer as Said;
+use proto::admin::node_answer::Answer as Reply;
 use proto::admin::node_question::Question;
 
 use super::metrics::aliases;
@@ -54,7 +54,7 @@ fn write(page: &mut String, name: &str, kind: &str, value: u64) {
 async fn write_certificates(page: &mut String, node: &Node) {
     let said = node.ask(Question::Certificates(Nothing {}), Target::One(node.asker.name())).await;
     let rows = said.into_iter().flatten().flat_map(|(_, said)| match said {
-        Said::Certificates(certificates) => certificates.rows,
+        Reply::Certificates(certificates) => certificates.rows,
         _ => Vec::new(),
     });
     let mut kind = "# TYPE emqx_cert_expiry_at gauge\n";

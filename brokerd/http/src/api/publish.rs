@@ -94,13 +94,13 @@ struct Validated {
 
 impl PublishBody {
     fn validate(self) -> Result<Validated, ApiError> {
-        let name = &self.topic;
-        let last = if topic::is_delayed(name) { delayed_topic(name).unwrap_or_default() } else { name };
-        if !topic::valid_name(name) || last.is_empty() || matches!(last.split('/').next(), Some("$SYS" | "$rule")) {
+        let topic = &self.topic;
+        let last = if topic::is_delayed(topic) { delayed_topic(topic).unwrap_or_default() } else { topic };
+        if !topic::valid_name(topic) || last.is_empty() || matches!(last.split('/').next(), Some("$SYS" | "$rule")) {
             let why = format!(
                 "`{}` is not a topic to publish to: it is empty, contains a wildcard, has an invalid delay, or belongs to \
                  the broker",
-                excerpt(name)
+                excerpt(topic)
             );
             return Err(ApiError::new(StatusCode::BAD_REQUEST, BAD_TOPIC, why));
         }
@@ -115,7 +115,7 @@ impl PublishBody {
         if !check_forwardable(&properties) {
             return Err(ApiError::bad("`properties` has a value that is too long, or an invalid topic"));
         }
-        let mut message = Message::new(name, &properties, &payload);
+        let mut message = Message::new(topic, &properties, &payload);
         (message.qos, message.retain) = (qos, self.retain);
         Ok(Validated { client_id: self.clientid, message, expires_in: self.properties.message_expiry_interval })
     }

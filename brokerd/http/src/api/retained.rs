@@ -2,7 +2,7 @@
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
-use proto::admin::node_answer::Answer as Said;
+use proto::admin::node_answer::Answer as Reply;
 use proto::admin::node_question::Question;
 use proto::admin::{ListQuestion, NodeAnswer};
 use proto::lists::Rows;
@@ -38,7 +38,7 @@ pub(super) async fn get(node: &Node, call: &Call) -> Result<Answer, ApiError> {
     let topic = call.path_arg();
     let said = node.ask(Question::RetainedMessage(topic.to_owned()), Target::One(node.asker.name())).await?.pop();
     match said {
-        Some((_, Said::RetainedMessage(found))) if !found.is_missing => Ok(answer::ok(&json!({
+        Some((_, Reply::RetainedMessage(found))) if !found.is_missing => Ok(answer::ok(&json!({
             "topic": topic,
             "qos": found.qos,
             "publish_at": nonzero(found.at),
@@ -69,7 +69,7 @@ pub(super) async fn remove(node: &Node, call: &Call) -> Result<Answer, ApiError>
     }
     let question = ListQuestion { only: Some(topic.to_owned()), ..ListQuestion::default() };
     let answers = node.command(Question::RetainerClean(question), Target::One(node.asker.name()))?.all().await?;
-    let removed = answers.iter().any(|(_, said)| matches!(said, Said::Cleaned(cleaned) if cleaned.messages > 0));
+    let removed = answers.iter().any(|(_, said)| matches!(said, Reply::Cleaned(cleaned) if cleaned.messages > 0));
     if removed {
         return Ok(answer::no_content());
     }

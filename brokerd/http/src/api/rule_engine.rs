@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use hyper::StatusCode;
-use proto::admin::node_answer::Answer as Said;
+use proto::admin::node_answer::Answer as Reply;
 use proto::admin::node_question::Question;
 use proto::admin::rule_order::What;
 use proto::admin::{ListQuestion, RuleOrder};
@@ -22,7 +22,7 @@ async fn fetch_rules(node: &Node, only: Option<&str>) -> Result<BTreeMap<String,
     let question = Question::Rules(ListQuestion { only: only.map(str::to_owned), ..ListQuestion::default() });
     let (mut pages, mut rules) = (node.pages(question, Target::All, 0)?, BTreeMap::new());
     while let Some((name, page)) = pages.next().await? {
-        if let Some(Said::Rules(states)) = page.answer {
+        if let Some(Reply::Rules(states)) = page.answer {
             ClusterRule::gather(&mut rules, &name, states.rows);
         }
     }
@@ -92,7 +92,7 @@ async fn change(
 ) -> Result<Answer, ApiError> {
     let order = RuleOrder { what: what.into(), id: id.to_owned(), definition: Value::Object(given).to_string() };
     let said = node.command(Question::Rule(order), Target::One(node.asker.name()))?.all().await?.pop();
-    let Some((name, Said::RuleChanged(changed))) = said else {
+    let Some((name, Reply::RuleChanged(changed))) = said else {
         return Err(ApiError::bad("unsupported answer of another version"));
     };
     if !changed.why.is_empty() {
@@ -133,6 +133,6 @@ pub(super) async fn metrics(node: &Node, call: &Call) -> Result<Answer, ApiError
 
 pub(super) async fn reset(node: &Node, call: &Call) -> Result<Answer, ApiError> {
     let said = node.command(Question::RuleReset(call.path_arg().to_owned()), Target::All)?.all().await?;
-    let is_found = said.iter().any(|(_, said)| matches!(said, Said::Ordered(ordered) if ordered.is_found));
+    let is_found = said.iter().any(|(_, said)| matches!(said, Reply::Ordered(ordered) if ordered.is_found));
     if is_found { Ok(answer::no_content()) } else { Err(unknown(call.path_arg())) }
 }

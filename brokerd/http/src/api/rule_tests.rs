@@ -5,7 +5,7 @@ use std::time::Duration;
 use brokerd_admin::grpc::Need;
 use brokerd_base::time::wall_millis;
 use hyper::StatusCode;
-use proto::admin::node_answer::Answer as Said;
+use proto::admin::node_answer::Answer as Reply;
 use proto::admin::node_question::Question;
 use proto::admin::trial_order::What;
 use proto::admin::{RuleCounts, TrialOrder, TrialResult};
@@ -123,6 +123,6 @@ pub(super) async fn try_live(node: &Node, call: &Call) -> Result<Answer, ApiErro
 
 async fn execute(node: &Node, order: TrialOrder) -> Result<Vec<(String, TrialResult)>, ApiError> {
     let said = node.command(Question::RuleTrial(order), Target::All)?.all().await?;
-    let result = |(name, said)| if let Said::RuleTrial(result) = said { Some((name, result)) } else { None };
+    let result = |(name, said)| if let Reply::RuleTrial(result) = said { Some((name, result)) } else { None };
     Ok(said.into_iter().filter_map(result).collect())
 }

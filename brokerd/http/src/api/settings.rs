@@ -2,7 +2,7 @@
 
 use brokerd_config::{BackendKind, BackendRole};
 use proto::admin::Nothing;
-use proto::admin::node_answer::Answer as Said;
+use proto::admin::node_answer::Answer as Reply;
 use proto::admin::node_question::Question;
 use serde::Deserialize;
 use serde::de::IgnoredAny;
@@ -25,7 +25,7 @@ impl Settings {
     async fn fetch(node: &Node) -> Result<Self, ApiError> {
         let said = node.ask(Question::Settings(Nothing {}), Target::One(node.asker.name())).await?;
         let rows = said.into_iter().flat_map(|(_, said)| match said {
-            Said::Settings(settings) => settings.rows,
+            Reply::Settings(settings) => settings.rows,
             _ => Vec::new(),
         });
         let rows: Vec<_> = rows.collect();

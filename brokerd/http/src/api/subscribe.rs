@@ -1,7 +1,7 @@
 //! Subscribes and unsubscribes a client on its behalf, one topic filter or many.
 
 use hyper::StatusCode;
-use proto::admin::node_answer::Answer as Said;
+use proto::admin::node_answer::Answer as Reply;
 use proto::admin::node_question::Question;
 use proto::admin::{SubscribeOrder, Subscription};
 use serde::Deserialize;
@@ -116,8 +116,8 @@ async fn unsubscribe_one(node: &Node, client_id: &str, topic: String) -> Result<
 async fn execute(node: &Node, client_id: &str, question: Question) -> Result<String, ApiError> {
     for (of, said) in node.command(question, Target::All)?.all().await? {
         match said {
-            Said::Ordered(ordered) if ordered.is_found && ordered.why.is_empty() => return Ok(of),
-            Said::Ordered(ordered) if ordered.is_found => return Err(ApiError::bad(ordered.why)),
+            Reply::Ordered(ordered) if ordered.is_found && ordered.why.is_empty() => return Ok(of),
+            Reply::Ordered(ordered) if ordered.is_found => return Err(ApiError::bad(ordered.why)),
             _ => {}
         }
     }

@@ -2,7 +2,7 @@
 
 use hyper::StatusCode;
 use mqtt::topic;
-use proto::admin::node_answer::Answer as Said;
+use proto::admin::node_answer::Answer as Reply;
 use proto::admin::node_question::Question;
 use proto::admin::{ListQuestion, Subscription};
 use proto::lists::Rows;
@@ -131,7 +131,7 @@ pub(super) async fn for_client(node: &Node, call: &Call) -> Result<Answer, ApiEr
     let question = ListQuestion { only: Some(call.path_arg().to_owned()), ..ListQuestion::default() };
     let (mut is_found, mut rows) = (false, Vec::new());
     for (of, said) in node.ask(Question::Subscriptions(question), Target::All).await? {
-        is_found |= matches!(&said, Said::Subscriptions(subscriptions) if subscriptions.found);
+        is_found |= matches!(&said, Reply::Subscriptions(subscriptions) if subscriptions.found);
         rows.extend(Subscription::of(said).iter().filter_map(|it| serde_json::to_value(row(it, &of)).ok()));
     }
     if is_found { Ok(answer::ok(&rows)) } else { Err(unknown(call.path_arg())) }

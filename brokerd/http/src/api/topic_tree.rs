@@ -3,7 +3,7 @@
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use hyper::StatusCode;
-use proto::admin::node_answer::Answer as Said;
+use proto::admin::node_answer::Answer as Reply;
 use proto::admin::node_question::Question;
 use proto::admin::{LastMessage, LevelQuestion, TopicSample, TopicSamples, WatchQuestion};
 use serde_json::{Value, json};
@@ -32,7 +32,7 @@ pub(super) async fn samples(node: &Node, call: &Call) -> Result<Answer, ApiError
     if let (true, Some((_, why))) = (said.is_empty(), silent.first()) {
         return Err(ApiError::new(StatusCode::SERVICE_UNAVAILABLE, "BUSY", why));
     }
-    let of_node = |(_, said)| if let Said::TopicSamples(samples) = said { Some(samples) } else { None };
+    let of_node = |(_, said)| if let Reply::TopicSamples(samples) = said { Some(samples) } else { None };
     let TopicSamples { rows, omitted, is_estimate } = said.into_iter().filter_map(of_node).sum();
     let row = |TopicSample { last, messages, rate }| {
         let mut row = message(last.unwrap_or_default());
@@ -51,7 +51,7 @@ pub(super) async fn samples(node: &Node, call: &Call) -> Result<Answer, ApiError
 pub(super) async fn retained(node: &Node, call: &Call) -> Result<Answer, ApiError> {
     let text = |name| call.param(name).map(|text| text.unwrap_or_default().to_owned());
     let question = Question::RetainedLevel(LevelQuestion { prefix: text("prefix")?, from: text("from")? });
-    let Some((_, Said::RetainedLevel(level))) = node.ask(question, Target::One(node.asker.name())).await?.pop() else {
+    let Some((_, Reply::RetainedLevel(level))) = node.ask(question, Target::One(node.asker.name())).await?.pop() else {
         return Err(ApiError::bad("unsupported answer of another version"));
     };
     let (data, next) = (Vec::from_iter(level.messages.into_iter().map(message)), Some(level.next));

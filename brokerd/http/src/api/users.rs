@@ -7,7 +7,7 @@ use brokerd_admin::grpc::check_user_name;
 use brokerd_base::time::wall_millis;
 use hyper::StatusCode;
 use proto::admin::identity_order::What;
-use proto::admin::node_answer::Answer as Said;
+use proto::admin::node_answer::Answer as Reply;
 use proto::admin::node_question::Question;
 use proto::admin::{Identity, IdentityAbout, IdentityChanged, IdentityOrder, IdentityQuestion};
 use serde::{Deserialize, Serialize};
@@ -171,7 +171,7 @@ pub(super) async fn find(node: &Node, name: &str) -> Result<Identity, ApiError> 
 pub(super) async fn query_users(node: &Node, question: IdentityQuestion) -> Result<(Vec<Identity>, String), ApiError> {
     let said = node.ask(Question::Identities(question), Target::One(node.asker.name())).await?.pop();
     match said {
-        Some((_, Said::Identities(found))) => Ok((found.rows, found.next)),
+        Some((_, Reply::Identities(found))) => Ok((found.rows, found.next)),
         _ => Err(ApiError::bad("unsupported answer of another version")),
     }
 }
@@ -193,7 +193,7 @@ pub(super) async fn execute(
     }
     let said = node.command(Question::Identity(order), Target::One(node.asker.name()))?.all().await?.pop();
     match said {
-        Some((_, Said::IdentitiesChanged(mut changed))) if !changed.rows.is_empty() => Ok(changed.rows.remove(0)),
+        Some((_, Reply::IdentitiesChanged(mut changed))) if !changed.rows.is_empty() => Ok(changed.rows.remove(0)),
         _ => Err(ApiError::bad("unsupported answer of another version")),
     }
 }

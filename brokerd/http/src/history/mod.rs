@@ -12,9 +12,9 @@ use std::time::Duration;
 use brokerd_base::time::wall_millis;
 use parking_lot::Mutex;
 use peers::Peers;
-use proto::admin::node_answer::Answer as Said;
+use proto::admin::node_answer::Answer as Reply;
 use proto::admin::node_question::Question;
-use proto::admin::{History as Told, HistoryQuestion, Nothing, Series};
+use proto::admin::{History as PeerHistory, HistoryQuestion, Nothing, Series};
 use ring::{Ring, Write};
 use series::{Snapshot, mean, names};
 use tokio::time::Instant;
@@ -48,7 +48,7 @@ pub(super) struct History {
 impl History {
     /// The metrics of a period, with one average for each step. If the request names another node, returns that node's
     /// history.
-    pub(super) fn query(&self, question: &HistoryQuestion) -> Told {
+    pub(super) fn query(&self, question: &HistoryQuestion) -> PeerHistory {
         let mut told = match &*question.of {
             "" => self.own.query(question),
             of => self.peers.with(of, |past| past.query(question)).unwrap_or_default(),
@@ -86,7 +86,7 @@ impl NodeHistory {
     }
 
     /// Adds rows from another node. Unknown values do not replace known ones.
-    fn merge(&self, told: &Told, from: u64) -> Vec<Write> {
+    fn merge(&self, told: &PeerHistory, from: u64) -> Vec<Write> {
         let mut writes = Vec::new();
         let length = told.rows.iter().map(|row| row.values.len()).max().unwrap_or(0);
         for place in 0..length {
@@ -103,7 +103,7 @@ impl NodeHistory {
         self.0.lock().ten_seconds.last()
     }
 
-    fn query(&self, question: &HistoryQuestion) -> Told {
+    fn query(&self, question: &HistoryQuestion) -> PeerHistory {
         let HistoryQuestion { from, until, step_ms, .. } = *question;
         let step = step_ms.max(STEP).max(until.saturating_sub(from) / MAX_POINTS);
         let rings = self.0.lock();
@@ -116,7 +116,7 @@ impl NodeHistory {
             rows.iter_mut().zip(values).for_each(|(row, value)| row.values.push(value));
             at = at.saturating_add(step);
         }
-        Told { rows, step_ms: step, ..Told::default() }
+        PeerHistory { rows, step_ms: step, ..PeerHistory::default() }
     }
 }
 
@@ -183,7 +183,7 @@ async fn read_metrics(node: &Node) -> Option<std::collections::HashMap<String, u
     let mut all = std::collections::HashMap::new();
     for question in [Question::Stats(Nothing {}), Question::Metrics(Nothing {})] {
         for (_, said) in node.ask(question, own).await.ok()? {
-            let Said::Numbers(numbers) = said else { continue };
+            let Reply::Numbers(numbers) = said else { continue };
             all.extend(numbers.numbers.into_iter().map(|number| (number.name, number.value)));
         }
     }

@@ -8,9 +8,9 @@ use std::{fs, io};
 use brokerd_base::time::wall_millis;
 use brokerd_cluster::MemberState;
 use parking_lot::Mutex;
-use proto::admin::node_answer::Answer as Said;
+use proto::admin::node_answer::Answer as Reply;
 use proto::admin::node_question::Question;
-use proto::admin::{History as Told, HistoryQuestion};
+use proto::admin::{History as PeerHistory, HistoryQuestion};
 
 use super::{MAX_POINTS, NodeHistory, RING_SIZES, STEP, write};
 use crate::node::{Node, Target, poll_nodes};
@@ -49,9 +49,9 @@ impl Peers {
         for number in 0..MAX_STORED {
             let directory = slot_dir(directory, number);
             let Ok(name) = fs::read_to_string(directory.join(NAME_FILE)) else { continue };
-            let past = NodeHistory::default();
-            past.persist_in(&directory)?;
-            all.push(Peer { name, history: past, fetched_until: 0, directory: Some(directory) });
+            let history = NodeHistory::default();
+            history.persist_in(&directory)?;
+            all.push(Peer { name, history, fetched_until: 0, directory: Some(directory) });
         }
         *self.directory.lock() = Some(directory.to_owned());
         Ok(())
@@ -85,17 +85,17 @@ impl Peers {
             let directory = self.directory.lock().clone();
             directory.and_then(|it| (0..MAX_STORED).map(|number| slot_dir(&it, number)).find(|place| !is_taken(place)))
         };
-        let past = NodeHistory::default();
+        let history = NodeHistory::default();
         if let Some(free) = &free {
             clear(free)?;
-            past.persist_in(free)?;
+            history.persist_in(free)?;
             fs::write(free.join(NAME_FILE), name)?;
         }
-        self.all.lock().push(Peer { name: name.to_owned(), history: past, fetched_until: 0, directory: free });
+        self.all.lock().push(Peer { name: name.to_owned(), history, fetched_until: 0, directory: free });
         Ok(())
     }
 
-    fn merge(&self, name: &str, told: &Told, from: u64, until: u64) -> Vec<super::Write> {
+    fn merge(&self, name: &str, told: &PeerHistory, from: u64, until: u64) -> Vec<super::Write> {
         let mut all = self.all.lock();
         let Some(other) = all.iter_mut().find(|other| other.name == name) else { return Vec::new() };
         other.fetched_until = until;
@@ -156,7 +156,7 @@ pub(super) async fn follow(node: &Arc<Node>) {
             let question = HistoryQuestion { from, until: end, step_ms: STEP, ..HistoryQuestion::default() };
             let Ok(said) = node.ask(Question::History(question), Target::One(name)).await else { break };
             for (_, said) in said {
-                if let Said::History(told) = said
+                if let Reply::History(told) = said
                     && told.step_ms == STEP
                 {
                     write(node.history.peers.merge(name, &told, from, end)).await;
@@ -177,7 +177,7 @@ pub(super) async fn restore_own(node: &Node) {
         let question = HistoryQuestion { from, until: end, step_ms: STEP, of: of.clone() };
         let (said, _) = poll_nodes(node, Question::History(question), TIMEOUT_MS).await;
         for (_, said) in said {
-            let Said::History(told) = said else { continue };
+            let Reply::History(told) = said else { continue };
             if told.of == of && told.step_ms == STEP {
                 write(node.history.own.merge(&told, from)).await;
             }

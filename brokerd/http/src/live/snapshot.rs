@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use brokerd_base::time::wall_millis;
 use brokerd_cluster::{Member, MemberState};
-use proto::admin::node_answer::Answer as Said;
+use proto::admin::node_answer::Answer as Reply;
 use proto::admin::node_question::Question;
 use proto::admin::{Alarm, Client, NodeInfo, Nothing};
 use proto::lists::Rows;
@@ -121,9 +121,9 @@ impl Sampler {
             for (of, said) in said {
                 let Some(row) = rows.iter_mut().find(|row| row.name == of) else { continue };
                 match said {
-                    Said::Node(info) => row.set_info(info),
-                    Said::Alarms(alarms) => found.extend(alarms.rows.into_iter().map(|alarm| (of.clone(), alarm))),
-                    Said::Numbers(numbers) => {
+                    Reply::Node(info) => row.set_info(info),
+                    Reply::Alarms(alarms) => found.extend(alarms.rows.into_iter().map(|alarm| (of.clone(), alarm))),
+                    Reply::Numbers(numbers) => {
                         let values: HashMap<String, u64> =
                             numbers.numbers.into_iter().map(|number| (number.name, number.value)).collect();
                         self.add_metrics(row, now, values);

@@ -56,8 +56,8 @@ struct PendingAck {
 
 impl Inbound {
     pub(super) fn restore(received: impl IntoIterator<Item = PacketId>) -> Self {
-        let open = Pending { awaiting_release: received.into_iter().collect(), ..Pending::default() };
-        Self { pending: open.into(), ..Self::default() }
+        let pending = Pending { awaiting_release: received.into_iter().collect(), ..Pending::default() };
+        Self { pending: pending.into(), ..Self::default() }
     }
 
     pub(super) fn unreleased(&self) -> impl Iterator<Item = PacketId> {
@@ -81,20 +81,20 @@ impl Inbound {
             self.handle_duplicate(id, connection.recipient(), out);
             return Ok(());
         }
-        let open = &mut *self.pending;
-        let unfinished = open.qos1_count + open.awaiting_release.len();
-        let most = open.carried_over + usize::from(connection.our_receive_maximum);
+        let pending = &mut *self.pending;
+        let unfinished = pending.qos1_count + pending.awaiting_release.len();
+        let most = pending.carried_over + usize::from(connection.our_receive_maximum);
         if connection.version == Version::V5 && unfinished >= most {
             return Err(Violation::ReceiveMaximumExceeded); // [MQTT-3.3.4-9]
         }
         if publish.qos == Qos::ExactlyOnce {
-            open.awaiting_release.insert(id); // before routing, to detect a duplicate
+            pending.awaiting_release.insert(id); // before routing, to detect a duplicate
         } else {
-            open.qos1_count += 1;
+            pending.qos1_count += 1;
         }
         self.last_token += 1;
         let token = self.last_token;
-        open.acks.push_back(PendingAck {
+        pending.acks.push_back(PendingAck {
             token,
             id,
             qos: publish.qos,

@@ -223,8 +223,8 @@ impl Session {
     pub fn suback(&mut self, id: PacketId, codes: &[ReasonCode], out: &mut Outputs) {
         self.allow_control_characters(false);
         if let Some(connection) = &self.connection {
-            let unanswered = &mut self.subscriptions.pending_subacks;
-            *unanswered = unanswered.saturating_sub(1);
+            let pending_subacks = &mut self.subscriptions.pending_subacks;
+            *pending_subacks = pending_subacks.saturating_sub(1);
             codec::suback(&mut out.wire, connection.recipient(), id, codes);
             out.promises |= self.outbound.is_stored;
         }

@@ -135,33 +135,33 @@ impl SubscriptionTable {
 
 impl IndexedTable {
     fn push(&mut self, granted: Granted) {
-        let Self { chunks: runs, len, cost: all, by_filter, hasher } = self;
+        let Self { chunks, len, cost: all, by_filter, hasher } = self;
         (*len, *all) = (*len + 1, *all + memory_cost(&granted.filter));
         let (hash_of_new, serial) = (hash(hasher, &granted.filter), granted.serial);
-        match runs.last_mut() {
+        match chunks.last_mut() {
             Some(last) if last.len() < CHUNK_LEN => last.push(granted),
             _ => {
                 let mut run = Vec::with_capacity(CHUNK_LEN);
                 run.push(granted);
-                runs.push(run);
+                chunks.push(run);
             }
         }
-        by_filter.insert(hash_of_new, serial, |serial| hash_at(runs, hasher, serial));
+        by_filter.insert(hash_of_new, serial, |serial| hash_at(chunks, hasher, serial));
     }
 
     fn remove(&mut self, run: usize, at: usize) -> Granted {
-        let Self { chunks: runs, len, cost: all, by_filter, hasher } = self;
-        let one = &runs[run][at];
+        let Self { chunks, len, cost: all, by_filter, hasher } = self;
+        let one = &chunks[run][at];
         (*len, *all) = (*len - 1, *all - memory_cost(&one.filter));
         let (hash_of_gone, serial) = (hash(hasher, &one.filter), one.serial);
-        by_filter.remove(hash_of_gone, serial, |serial| hash_at(runs, hasher, serial));
-        let gone = runs[run].remove(at);
+        by_filter.remove(hash_of_gone, serial, |serial| hash_at(chunks, hasher, serial));
+        let gone = chunks[run].remove(at);
         for left in [run, run.saturating_sub(1)] {
-            if let [one, next, ..] = &mut runs[left..]
+            if let [one, next, ..] = &mut chunks[left..]
                 && (one.is_empty() || next.is_empty() || one.len() + next.len() <= CHUNK_LEN / 2)
             {
                 one.append(next);
-                runs.remove(left + 1);
+                chunks.remove(left + 1);
             }
         }
         gone

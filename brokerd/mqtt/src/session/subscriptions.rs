@@ -118,9 +118,9 @@ impl Subscriptions {
     pub(super) const fn new(incarnation: u32) -> Self {
         // The golden ratio spreads the first serials of consecutive sessions evenly.
         let first_serial = incarnation.wrapping_mul(0x9E37_79B1);
-        let standing = SubscriptionTable::Linear(Vec::new());
+        let table = SubscriptionTable::Linear(Vec::new());
         Self {
-            table: standing,
+            table,
             first_serial,
             serials: 0,
             shared_or_exclusive: 0,

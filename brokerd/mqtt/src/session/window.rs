@@ -22,8 +22,8 @@ pub(super) struct InFlight {
 }
 
 impl InFlight {
-    pub(super) const fn new(id: PacketId, is_released: bool, place: Entry) -> Self {
-        Self { id, is_released, is_hole: false, entry: place }
+    pub(super) const fn new(id: PacketId, is_released: bool, entry: Entry) -> Self {
+        Self { id, is_released, is_hole: false, entry }
     }
 
     pub(super) const fn is_body_missing(&self) -> bool {

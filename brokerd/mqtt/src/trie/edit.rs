@@ -12,9 +12,9 @@ impl<V> Trie<V> {
         let (mut node, mut at) = (ROOT, 0);
         loop {
             let Some(rest) = filter.get(at..) else {
-                let own = self.nodes[node as usize].terminal;
-                if own != NONE {
-                    return own;
+                let terminal = self.nodes[node as usize].terminal;
+                if terminal != NONE {
+                    return terminal;
                 }
                 let id = self.push(filter, node | TERMINAL_BIT, make);
                 self.nodes[node as usize].terminal = id;
@@ -50,8 +50,8 @@ impl<V> Trie<V> {
         }
     }
 
-    fn push(&mut self, filter: &Arc<str>, home: u32, make: impl FnOnce() -> V) -> u32 {
-        let entry = Entry { filter: Arc::clone(filter), parent: home, hash: 0, value: make() };
+    fn push(&mut self, filter: &Arc<str>, parent: u32, make: impl FnOnce() -> V) -> u32 {
+        let entry = Entry { filter: Arc::clone(filter), parent, hash: 0, value: make() };
         self.entries.push(entry) as u32
     }
 
@@ -182,11 +182,11 @@ impl<V> Trie<V> {
         let removed = self.entries.swap_remove(id as usize)?;
         let last = self.entries.len() as u32;
         if id != last {
-            let Entry { parent: home, hash, .. } = self.entries[id as usize];
-            if home & TERMINAL_BIT == 0 {
-                self.relink(home, hash, last, id);
+            let Entry { parent, hash, .. } = self.entries[id as usize];
+            if parent & TERMINAL_BIT == 0 {
+                self.relink(parent, hash, last, id);
             } else {
-                self.nodes[(home & !TERMINAL_BIT) as usize].terminal = id;
+                self.nodes[(parent & !TERMINAL_BIT) as usize].terminal = id;
             }
         }
         Some(removed.value)

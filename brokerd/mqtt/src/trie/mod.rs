@@ -138,13 +138,13 @@ impl<V> Trie<V> {
     /// Removes a filter and returns its value.
     pub fn remove(&mut self, filter: &str) -> Option<V> {
         let id = self.find(filter)?;
-        let home = self.entries[id as usize].parent;
-        if home & TERMINAL_BIT == 0 {
-            self.unlink(home, id);
+        let parent = self.entries[id as usize].parent;
+        if parent & TERMINAL_BIT == 0 {
+            self.unlink(parent, id);
         } else {
-            self.nodes[(home & !TERMINAL_BIT) as usize].terminal = NONE;
+            self.nodes[(parent & !TERMINAL_BIT) as usize].terminal = NONE;
         }
-        self.collapse(home & !TERMINAL_BIT);
+        self.collapse(parent & !TERMINAL_BIT);
         let value = self.take_entry(id);
         self.shrink();
         value

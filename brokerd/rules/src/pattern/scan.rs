@@ -25,11 +25,11 @@ pub(super) struct Scan<'s> {
 
 impl<'s> Scan<'s> {
     pub(super) fn new(dfa: &'s DFA, budget: &mut Budget) -> Result<Self> {
-        let steps_of_transition = 8 + dfa.get_nfa().states().len() / 4;
-        budget.step(4 * steps_of_transition)?;
+        let transition_cost = 8 + dfa.get_nfa().states().len() / 4;
+        budget.step(4 * transition_cost)?;
         // The other half is for backtracking, which suits some patterns better.
-        let transitions_left = budget.steps_left() / 2 / steps_of_transition;
-        Ok(Self { dfa, cache: Box::new(dfa.create_cache()), transition_cost: steps_of_transition, transitions_left })
+        let transitions_left = budget.steps_left() / 2 / transition_cost;
+        Ok(Self { dfa, cache: Box::new(dfa.create_cache()), transition_cost, transitions_left })
     }
 
     pub(super) fn run(&mut self, text: &[u8], mut at: usize, budget: &mut Budget) -> Result<ScanResult> {

@@ -82,8 +82,8 @@ impl Template {
                 template.end.push('$');
             } else {
                 let path = parse_path(&mut scanner).map_err(|why| why + ": write ${a.b}, or ${$} for a dollar sign")?;
-                let (before, shown) = (std::mem::take(&mut template.end), excerpt(&text[begin..scanner.end]));
-                template.parts.push(Part { before, path, source: shown, context: EscapeContext::Text });
+                let (before, source) = (std::mem::take(&mut template.end), excerpt(&text[begin..scanner.end]));
+                template.parts.push(Part { before, path, source, context: EscapeContext::Text });
             }
             at = scanner.end;
         }

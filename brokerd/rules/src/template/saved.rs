@@ -27,7 +27,7 @@ pub(crate) fn save<'t>(
     templates: impl Iterator<Item = &'t Template>,
     body: &[u8],
     is_in_loop: bool,
-    room: usize,
+    capacity: usize,
     budget: &mut Budget,
 ) -> Result<Vec<u8>> {
     let fields = match is_in_loop {
@@ -41,9 +41,8 @@ pub(crate) fn save<'t>(
         matches!(find(scope.row, name), None | Some(Value::Object(_)))
             && scope.aliases.iter().all(|it| it.as_bytes() != name)
     };
-    let most = if is_in_loop { MAX_LOOP_VALUE_SIZE } else { MAX_VALUE_SIZE.max(body.len()) };
-    let mut writer =
-        Writer { out: Vec::with_capacity(512), body, capacity: room, max_value_size: most, has_omitted: false };
+    let max_value_size = if is_in_loop { MAX_LOOP_VALUE_SIZE } else { MAX_VALUE_SIZE.max(body.len()) };
+    let mut writer = Writer { out: Vec::with_capacity(512), body, capacity, max_value_size, has_omitted: false };
     writer.out.extend(b"[[");
     scope.row.iter().try_for_each(|(name, value)| writer.add(name, value, budget))?;
     writer.out.extend(b"],[");

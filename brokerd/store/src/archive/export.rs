@@ -91,8 +91,8 @@ pub struct PartRequest {
 /// The store failed, or the cursor is invalid.
 pub async fn export(store: &Store, wanted: &PartRequest, cursor: &[u8]) -> Result<ExportChunk, ArchiveError> {
     let (out, contents) = (Vec::new(), Contents::default());
-    let (ahead, reads) = (VecDeque::new(), 0);
-    let mut export = Export { store, out, contents, session: None, prefetched: ahead, reads, is_unsettled: false };
+    let (prefetched, reads) = (VecDeque::new(), 0);
+    let mut export = Export { store, out, contents, session: None, prefetched, reads, is_unsettled: false };
     let (mut place, mut mark) = (Position::Delayed(None), Vec::new());
     if cursor.is_empty() {
         let seen = store.arrival_pos();

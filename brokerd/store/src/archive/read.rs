@@ -49,16 +49,18 @@ impl<R: BufRead> Records<R> {
                 }
                 self.read_header()?;
             }
-            let at = self.offset;
+            let offset = self.offset;
             match self.read_frame()? {
-                Frame::Head(_) => return Err(ArchiveError::Damaged { at, what: "it begins twice" }),
+                Frame::Head(_) => return Err(ArchiveError::Damaged { at: offset, what: "it begins twice" }),
                 Frame::End(contents) if contents == self.seen => {
                     (self.head, self.seen, self.last_seq) = (None, Contents::default(), None);
                     self.parts_read += 1;
                 }
-                Frame::End(_) => return Err(ArchiveError::Damaged { at, what: "records are missing before its end" }),
+                Frame::End(_) => {
+                    return Err(ArchiveError::Damaged { at: offset, what: "records are missing before its end" });
+                }
                 frame => {
-                    self.count(&frame, at)?;
+                    self.count(&frame, offset)?;
                     return Ok(Some(frame));
                 }
             }
@@ -77,19 +79,19 @@ impl<R: BufRead> Records<R> {
     }
 
     fn read_header(&mut self) -> Result<(), ArchiveError> {
-        let at = self.offset;
+        let offset = self.offset;
         self.read_up_to(MAGIC.len() as u64 + 1)?;
         let (magic, version) = self.buffer.split_at_checked(MAGIC.len()).unwrap_or_default();
         let version = match version {
             [version @ 1..=VERSION] if magic == MAGIC => *version,
             [version] if magic == MAGIC => return Err(ArchiveError::Version(*version)),
-            [] if at > 0 || !self.buffer.is_empty() && MAGIC.starts_with(&self.buffer) => {
+            [] if offset > 0 || !self.buffer.is_empty() && MAGIC.starts_with(&self.buffer) => {
                 return Err(ArchiveError::Truncated(self.offset));
             }
             _ => return Err(ArchiveError::Foreign),
         };
         let Frame::Head(head) = self.read_frame()? else {
-            return Err(ArchiveError::Damaged { at, what: "its beginning is missing" });
+            return Err(ArchiveError::Damaged { at: offset, what: "its beginning is missing" });
         };
         self.has_v2_part |= version > 1;
         let is_next = head.part == self.parts_read.saturating_add(1);
@@ -99,7 +101,7 @@ impl<R: BufRead> Records<R> {
             _ => head.parts == 0 || head.parts == head.part,
         };
         if !is_next || !is_counted {
-            return Err(ArchiveError::Damaged { at, what: "its parts are out of order" });
+            return Err(ArchiveError::Damaged { at: offset, what: "its parts are out of order" });
         }
         self.parts = if version == 1 && self.has_v2_part { 0 } else { head.parts };
         self.head = Some(head);
@@ -107,20 +109,20 @@ impl<R: BufRead> Records<R> {
     }
 
     fn read_frame(&mut self) -> Result<Frame, ArchiveError> {
-        let at = self.offset;
+        let offset = self.offset;
         let prefix: [u8; PREFIX_LEN] = self.read_exact(PREFIX_LEN as u64)?.try_into().unwrap_or_default();
         let [kind, length @ ..] = prefix;
         let length = u64::from(u32::from_be_bytes(length));
         if length > MAX_RECORD_SIZE {
-            return Err(ArchiveError::Damaged { at, what: "a record is too long" });
+            return Err(ArchiveError::Damaged { at: offset, what: "a record is too long" });
         }
         let rest = self.read_exact(length + CHECKSUM_LEN as u64)?;
         let (content, checksum) = rest.split_at(rest.len() - CHECKSUM_LEN);
         let covered = [&prefix, content].concat();
         if !Frame::checksum_matches(&covered, checksum.try_into().unwrap_or_default()) {
-            return Err(ArchiveError::Damaged { at, what: "a checksum is wrong" });
+            return Err(ArchiveError::Damaged { at: offset, what: "a checksum is wrong" });
         }
-        Frame::decode(kind, content).map_err(|error| ArchiveError::Record(at, error))
+        Frame::decode(kind, content).map_err(|error| ArchiveError::Record(offset, error))
     }
 
     fn count(&mut self, frame: &Frame, at: u64) -> Result<(), ArchiveError> {

@@ -14,9 +14,9 @@ fn store() -> Store {
     Store::embedded(crate::memory(), Settings::default()).unwrap()
 }
 
-fn message(topic: &str, number: u64, size: usize) -> Arc<Message> {
+fn message(topic: &str, sequence: u64, size: usize) -> Arc<Message> {
     let mut message = Message::new(topic, &[], &vec![7; size]);
-    message.id = MessageId { origin: 1, worker: 0, sequence: number };
+    message.id = MessageId { origin: 1, worker: 0, sequence };
     message.qos = Qos::ExactlyOnce;
     Arc::new(message)
 }
@@ -85,10 +85,10 @@ async fn filled_store() -> Store {
         commit_ops(&store, ops).await;
     }
     add_session(&store, "never saved", 5, false).await;
-    let delayed = |number| Delayed {
-        id: MessageId { origin: 1, worker: 0, sequence: number },
+    let delayed = |sequence| Delayed {
+        id: MessageId { origin: 1, worker: 0, sequence },
         due: 1 << 50,
-        message: message("d", number, 9),
+        message: message("d", sequence, 9),
         expires_at: None,
         client_id: "one".into(),
         principal: None,

@@ -120,8 +120,8 @@ impl Server {
     pub(super) fn empty(kind: Kind) -> Self {
         let dir = tempfile::Builder::new().prefix("brokerd-sql-").tempdir().unwrap().keep();
         std::fs::set_permissions(&dir, PermissionsExt::from_mode(0o755)).unwrap();
-        let (keeper, databases, making) = (Mutex::default(), AtomicU64::new(0), Mutex::default());
-        let server = Self { kind, dir, arguments: Vec::new(), supervisor: keeper, databases, create_lock: making };
+        let (supervisor, databases, create_lock) = (Mutex::default(), AtomicU64::new(0), Mutex::default());
+        let server = Self { kind, dir, arguments: Vec::new(), supervisor, databases, create_lock };
         if is_root() {
             run(Command::new("chown").arg("nobody:nogroup").arg(&server.dir));
         }

@@ -38,12 +38,12 @@ pub(super) struct Reopening {
 
 impl Reopening {
     pub(super) fn open(settings: &DiskSettings) -> Result<Self, StoreError> {
-        let room = Arc::new(DiskSpace::new(settings.directory.clone(), settings.reserve));
-        let copies = Arc::default();
-        let store = RwLock::new(Some(open(settings, &room, &copies, false)?));
+        let space = Arc::new(DiskSpace::new(settings.directory.clone(), settings.reserve));
+        let outgoing = Arc::default();
+        let store = RwLock::new(Some(open(settings, &space, &outgoing, false)?));
         let size = DirectorySize::start(settings.directory.clone())
             .map_err(|error| StoreError::Open(settings.directory.display().to_string(), error.to_string()))?;
-        Ok(Self { settings: settings.clone(), space: room, size, store, stats: Mutex::default(), outgoing: copies })
+        Ok(Self { settings: settings.clone(), space, size, store, stats: Mutex::default(), outgoing })
     }
 
     fn read<T>(&self, ask: impl FnOnce(&Embedded<Tee<Drive>>) -> Result<T, StoreError>) -> Result<T, StoreError> {

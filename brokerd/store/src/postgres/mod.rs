@@ -85,7 +85,7 @@ impl Postgres {
         config.application_name("brokerd").connect_timeout(settings.timeout).tcp_user_timeout(settings.timeout);
         // These timeouts free the sessions of a node that stops within a transaction. They are set after connecting,
         // because PgBouncer refuses them as startup parameters.
-        let session = format!(
+        let init_sql = format!(
             "SET statement_timeout = {millis}; SET idle_in_transaction_session_timeout = {millis}; \
              SET default_transaction_isolation = 'read committed'; SET client_min_messages = warning"
         );
@@ -94,7 +94,7 @@ impl Postgres {
             Tls::Verified(authorities) => Some(Connector::new(authorities)?),
         };
         config.ssl_mode(if tls.is_some() { SslMode::Require } else { SslMode::Disable });
-        Ok(Self { config, password: Password::new(None, None), tls, init_sql: session })
+        Ok(Self { config, password: Password::new(None, None), tls, init_sql })
     }
 }
 

@@ -194,9 +194,9 @@ impl Link {
             load.cmd("SCRIPT").arg("LOAD").arg(script.source());
         }
         let digests: Vec<String> = load.query_async(&mut connection).await.map_err(failed)?;
-        let (number, server) =
+        let (number, run_id) =
             (self.connect_count.fetch_add(1, Relaxed) + 1, guarantees::info_field(&info, "run_id").unwrap_or_default());
-        let open = Conn { connection, _driver: driver, digests: digests.into(), number, run_id: server.into() };
+        let open = Conn { connection, _driver: driver, digests: digests.into(), number, run_id: run_id.into() };
         let mut ask = open.call(Script::Rights, &self.prefix);
         ask.arg(Script::used_commands());
         let lacks: Vec<String> = ask.query_async(&mut open.connection.clone()).await.map_err(failed)?;

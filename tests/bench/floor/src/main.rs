@@ -86,8 +86,8 @@ impl Broker {
             socket.set_nonblocking(true)?;
             socket.set_nodelay(true)?;
             epoll::add(&self.epoll, &socket, EventData::new_u64(self.clients.len() as u64), EventFlags::IN)?;
-            let (rest, out) = (Vec::new(), Vec::new());
-            let client = Client { socket, unparsed: rest, out, last_id: 0, is_dirty: false, is_blocked: false };
+            let (unparsed, out) = (Vec::new(), Vec::new());
+            let client = Client { socket, unparsed, out, last_id: 0, is_dirty: false, is_blocked: false };
             self.clients.push(Some(client));
         }
     }

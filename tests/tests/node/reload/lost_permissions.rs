@@ -33,10 +33,10 @@ impl Fixture {
             status => (status, String::new()),
         })
         .await;
-        let it =
+        let broker =
             ConfiguredNode::start(&format!("persistence.backend = 'disk'\n{keys}\n{}", authz_section(&service, "")))
                 .await;
-        Self { broker: it, answer, service }
+        Self { broker, answer, service }
     }
 
     fn answer(&self, status: u16) {

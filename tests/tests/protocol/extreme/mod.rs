@@ -27,8 +27,8 @@ impl MeasuredNode {
             client.publish("warm", &[0; 900_000], 1).await;
             client.disconnect().await;
         }
-        let before = node.rss();
-        Self { node, baseline: before }
+        let baseline = node.rss();
+        Self { node, baseline }
     }
 
     fn growth(&self) -> usize {

@@ -47,15 +47,14 @@ struct Chain<'a> {
 /// Translates the sources up to the first one that has no translation. brokerd denies whatever reaches that source.
 pub(super) fn read(
     config: &Node,
-    named: Option<&Path>,
+    acl_file: Option<&Path>,
     has_user_names: bool,
     context: &Context<'_>,
     global: &mut Global,
     report: &mut Report,
 ) -> Authorization {
     let rules = Rules::new(has_user_names, context.is_hardened);
-    let mut chain =
-        Chain { config, context, acl_file: named, has_user_names, order: Vec::new(), rules, backends: Vec::new() };
+    let mut chain = Chain { config, context, acl_file, has_user_names, order: Vec::new(), rules, backends: Vec::new() };
     let mut rest = no_match(config, context);
     for source in sources(config) {
         let is_unreachable = matches!(rest, Fallback::Unreadable(_));

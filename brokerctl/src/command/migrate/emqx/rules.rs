@@ -40,9 +40,9 @@ pub(super) struct Rules {
 
 impl Rules {
     pub(super) fn new(has_user_names: bool, is_hardened: bool) -> Self {
-        let (facts, systems) = (Facts { has_user_names, is_hardened }, BTreeSet::from(["$SYS".to_owned()]));
+        let (facts, dollar_levels) = (Facts { has_user_names, is_hardened }, BTreeSet::from(["$SYS".to_owned()]));
         let (terms, lines, is_closed, is_decided, wide_denials) = Default::default();
-        Self { facts, terms, dollar_levels: systems, lines, is_closed, is_decided, wide_denials }
+        Self { facts, terms, dollar_levels, lines, is_closed, is_decided, wide_denials }
     }
 
     pub(super) fn add(&mut self, text: &str, file: &str) -> Result<(), Remark> {

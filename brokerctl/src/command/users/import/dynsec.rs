@@ -24,7 +24,7 @@ pub(super) fn read(text: &str) -> Parsed {
     let mut found = Parsed::default();
     let file = match File::parse(text) {
         Ok(file) => file,
-        Err(mistakes) => return Parsed { errors: mistakes, ..found },
+        Err(errors) => return Parsed { errors, ..found },
     };
     if file.clients.is_empty() {
         found.errors.push("the file has no `clients`: it is not from mosquitto's dynamic security plugin".into());

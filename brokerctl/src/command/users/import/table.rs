@@ -45,13 +45,13 @@ impl<'a> Table<'a> {
     /// `None` if no header has a column with user names.
     pub(super) fn find(text: &'a str) -> Option<Self> {
         let mut start = 0;
-        for (line, above) in text.split_inclusive('\n').take(MAX_TITLES).zip(0..) {
+        for (line, header_offset) in text.split_inclusive('\n').take(MAX_TITLES).zip(0..) {
             let delimiter = DELIMITERS.into_iter().max_by_key(|mark| line.matches(*mark).count())?;
             let names: Vec<String> = line.split(delimiter).map(normalized).collect();
             if names.iter().any(|name| FIELDS[0].contains(&&**name))
                 && names.iter().filter(|it| !it.is_empty()).count() > 1
             {
-                return Some(Self { text: text.get(start..)?, header_offset: above, delimiter });
+                return Some(Self { text: text.get(start..)?, header_offset, delimiter });
             }
             start += line.len();
         }

@@ -52,7 +52,7 @@ fn parse_rule(line: &str) -> Result<Rule, String> {
         }
         other => return Err(format!("`{other}` is neither allow nor deny: {SYNTAX_HINT}")),
     };
-    let who = match next()? {
+    let selector = match next()? {
         "all" => Selector::All,
         "user" => Selector::User(parse_name(next()?)?),
         "client" => Selector::Client(parse_name(next()?)?),
@@ -66,13 +66,13 @@ fn parse_rule(line: &str) -> Result<Rule, String> {
         other => return Err(format!("`{other}` is not one of user, client, ip and all: {SYNTAX_HINT}")),
     };
     let what = next()?;
-    let what = RuleAction::parse(what)
+    let action = RuleAction::parse(what)
         .ok_or_else(|| format!("`{what}` is not one of publish, subscribe and all: {SYNTAX_HINT}"))?;
     let patterns = words.map(Pattern::parse).collect::<Result<Box<[_]>, _>>()?;
     if patterns.is_empty() {
         return Err(format!("the rule has no topic filter: {SYNTAX_HINT}"));
     }
-    Ok(Rule { line: 0, allows, selector: who, action: what, patterns })
+    Ok(Rule { line: 0, allows, selector, action, patterns })
 }
 
 fn parse_name(name: &str) -> Result<Box<str>, String> {

@@ -74,7 +74,7 @@ impl Secrets {
         let password = |given: &Option<config::Secret>, path: &Option<PathBuf>| {
             Ok::<_, AccessError>(word("password_file", path)?.or_else(|| Some(given.as_ref()?.expose().to_owned())))
         };
-        let (word, headers, tls): (_, _, Vec<&PathBuf>) = match &settings.target {
+        let (secret, headers, tls): (_, _, Vec<&PathBuf>) = match &settings.target {
             AuthTarget::Http(service) => {
                 let read = |path: &PathBuf| config::read_headers(path).map_err(|why| of("headers_file", path, why));
                 let own = service.tls_own.iter().flat_map(|(certificate, key)| [certificate, key]);
@@ -90,7 +90,7 @@ impl Secrets {
             }
         };
         let tls = tls.into_iter().map(|path| path.is_file().then(|| std::fs::read(path).ok()).flatten()).collect();
-        Ok(Self { secret: word, headers: headers.unwrap_or_default(), tls })
+        Ok(Self { secret, headers: headers.unwrap_or_default(), tls })
     }
 }
 

@@ -64,8 +64,8 @@ impl Jwt {
             _ => None,
         };
         let (secrets, keys) = (RwLock::default(), RwLock::default());
-        let (reading, trouble) = (tokio::sync::Mutex::default(), LastError::default());
-        let jwt = Self { settings: settings.clone(), tls, secrets, keys, last_reload: reading, last_error: trouble };
+        let (last_reload, last_error) = (tokio::sync::Mutex::default(), LastError::default());
+        let jwt = Self { settings: settings.clone(), tls, secrets, keys, last_reload, last_error };
         jwt.install(jwt.read_files()?);
         Ok(jwt)
     }

@@ -101,9 +101,9 @@ impl Access {
         let request = request.ok_or(Denied::BadWord("its name, id or password cannot be sent to the login source"))?;
         // A name that the backend has not seen is unverified, and must not select rules or sessions.
         let name = given.username.as_deref().filter(|name| !name.is_empty() && login.settings.backend.uses("username"));
-        let (client, proof) = login.cache_tags(given);
+        let (client, password_tag) = login.cache_tags(given);
         // The tag includes the address, because the backend may have refused only that.
-        let refusal = login.refused.tag("", &proof, &format!("{:?}", given.ip));
+        let refusal = login.refused.tag("", &password_tag, &format!("{:?}", given.ip));
         // An old `ignore` counts only if no source follows. Otherwise the next source could accept a client that this
         // backend denies by now.
         let is_last = given.sources.as_ref().unwrap_or(&rules.logins.default_sources).last() == Some(&source);
@@ -114,7 +114,7 @@ impl Access {
         }
         let guesser = self.throttle_key(given);
         self.0.throttle.wait_for_attempt(guesser).await?;
-        let accepted = || login.accepted.get(&client).filter(|it| it.password_tag == proof);
+        let accepted = || login.accepted.get(&client).filter(|it| it.password_tag == password_tag);
         let said = query_login(rules, login, request, given).await;
         login.backend.record_result(said.as_ref().err());
         let (verdict, is_counted) = match said {
@@ -148,7 +148,7 @@ impl Access {
         };
         if let Verdict::Allow(statement) = verdict {
             let statement = ExternalLogin { backend: source.backend(), ..statement };
-            login.accepted.put(client, Accepted { at: Instant::now(), password_tag: proof, login: statement.clone() });
+            login.accepted.put(client, Accepted { at: Instant::now(), password_tag, login: statement.clone() });
             return self.admit_external(rules, given, name, statement);
         }
         if accepted().is_some() {

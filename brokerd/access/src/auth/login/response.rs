@@ -76,27 +76,21 @@ fn parse_http(status: StatusCode, body: &[u8]) -> Result<Verdict, String> {
     let groups = given("groups")
         .map_or(Some(Vec::new()), parse_groups)
         .ok_or("`groups` in its answer must be a list of texts")?;
-    let until = given("expire_at")
+    let expires_at = given("expire_at")
         .map(|at| at.as_u64().ok_or("`expire_at` in its answer must be a time in seconds"))
         .transpose()?;
-    if until.is_some_and(|until| until > MAX_EXPIRY) {
+    if expires_at.is_some_and(|until| until > MAX_EXPIRY) {
         return Ok(Verdict::Unenforceable(
             "`expire_at` of its login must be in seconds since 1970, not in milliseconds",
         ));
     }
-    let rules = match given("acl").map(LoginAcl::parse).transpose() {
+    let acl = match given("acl").map(LoginAcl::parse).transpose() {
         Ok(rules) => rules,
         Err(why @ (login_acl::BAD_FORMAT | login_acl::BAD_RULE)) => return Err(why.into()), // a fault of the service, which needs an alarm
         Err(why) => return Ok(Verdict::Unenforceable(why)),
     };
     let is_superuser = given("is_superuser").is_some_and(|it| is_true(it.to_string().trim_matches('"').as_bytes()));
-    Ok(Verdict::Allow(ExternalLogin {
-        groups,
-        expires_at: until,
-        acl: rules,
-        is_superuser,
-        ..ExternalLogin::default()
-    }))
+    Ok(Verdict::Allow(ExternalLogin { groups, expires_at, acl, is_superuser, ..ExternalLogin::default() }))
 }
 
 fn parse_rows(rows: &Rows, format: PasswordHash, username: Option<&str>) -> Result<LoginReply, String> {

@@ -34,13 +34,8 @@ impl StoredPassword {
         let text = String::from_utf8_lossy(hash);
         let (digest, before, after) = match format {
             PasswordHash::Plain => {
-                let (before, after) = (Vec::new(), Vec::new());
-                return Ok(Self::Fast(FastHash {
-                    digest: None,
-                    salt_prefix: before,
-                    salt_suffix: after,
-                    expected: hash.to_vec(),
-                }));
+                let (salt_prefix, salt_suffix) = (Vec::new(), Vec::new());
+                return Ok(Self::Fast(FastHash { digest: None, salt_prefix, salt_suffix, expected: hash.to_vec() }));
             }
             PasswordHash::Auto => return Self::parse_slow(&text).map_err(wrong),
             PasswordHash::Pbkdf2(digest, rounds) => {

@@ -144,13 +144,13 @@ impl DecisionCache {
 
     pub(super) fn insert_all(&mut self, answers: QueryResults, config: &Authz, now: Time) {
         let after = |time: Duration| Time(now.0.saturating_add(u64::try_from(time.as_millis()).unwrap_or(u64::MAX)));
-        for QueryResult { question, answer, fallback: last } in answers.0 {
+        for QueryResult { question, answer, fallback } in answers.0 {
             let (key, generation) = (question.key(), question.generation);
             let hash = self.hasher.hash_one(key);
             let former = self.entries.find_entry(hash, |entry| entry.key() == key).ok().map(|it| it.remove().0);
             let current = question.source.backend.generation();
             let former = former.filter(|it| it.is_fallback(current, now)).map(|it| (it.answer, it.stale_until));
-            let last = last.and_then(|(answer, age)| Some((answer, after(config.stale_for.checked_sub(age)?))));
+            let last = fallback.and_then(|(answer, age)| Some((answer, after(config.stale_for.checked_sub(age)?))));
             let (answer, valid_until, stale_until) = match (answer, last.or(former)) {
                 (Ok(answer @ AuthzReply::Unclear(_)), _) => (answer, after(RETRY_DELAY), now),
                 (Ok(answer), _) => (answer, after(config.cache_for), after(config.stale_for)),

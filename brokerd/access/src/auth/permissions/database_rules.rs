@@ -66,9 +66,9 @@ impl DatabaseRules {
         });
         let cells = rows.rows.iter().flat_map(|row| ["topic", "field"].map(|name| column(rows, row, name)));
         let topics = cells.filter_map(|cell| std::str::from_utf8(cell.ok()??).ok());
-        let [names_address, names_certificate] =
+        let [uses_address, uses_certificate] =
             ["${peerhost}", "${cert_common_name}"].map(|name| topics.clone().any(|topic| topic.contains(name)));
-        Self { rules: rules.into(), indexes, uses_address: names_address, uses_certificate: names_certificate }
+        Self { rules: rules.into(), indexes, uses_address, uses_certificate }
     }
 
     pub(super) fn from_rows(rows: &Rows, values: &Placeholders<'_>) -> Result<Self, String> {

@@ -51,8 +51,8 @@ impl Mechanism for Scram {
         self.begin_with(Credentials::default())
     }
 
-    fn begin_with(&self, who: Credentials) -> Box<dyn Conversation> {
-        Box::new(Exchange { table: self.0.clone(), throttle: self.1.clone(), client: who, challenge: None })
+    fn begin_with(&self, client: Credentials) -> Box<dyn Conversation> {
+        Box::new(Exchange { table: self.0.clone(), throttle: self.1.clone(), client, challenge: None })
     }
 
     fn is_of(&self, sources: &[Authenticator]) -> bool {
@@ -96,19 +96,19 @@ impl Exchange {
         let newest = valid_credentials(&self.table.rows, &row.unwrap_or_default()).pop().map(|(_, keys)| keys);
         let Keys { rounds, salt, .. } = newest.unwrap_or_else(|| Keys::decoy(ROUNDS, salt));
         let nonce = format!("{}{}", first.nonce, BASE64_URL_SAFE_NO_PAD.encode(random));
-        let question = format!("r={nonce},s={},i={rounds}", BASE64_STANDARD.encode(&salt));
-        self.challenge = Some(Challenge { first, server_first: question.clone(), salt });
-        Step::Continue(question.into_bytes().into())
+        let server_first = format!("r={nonce},s={},i={rounds}", BASE64_STANDARD.encode(&salt));
+        self.challenge = Some(Challenge { first, server_first: server_first.clone(), salt });
+        Step::Continue(server_first.into_bytes().into())
     }
 
     /// Reads the row again, because the credential may have been revoked since the first message.
     fn handle_final(&self, asked: &Challenge, data: &[u8]) -> Step {
-        let Challenge { first, server_first: question, salt } = asked;
+        let Challenge { first, server_first, salt } = asked;
         let Some(last) = messages::parse_final(data) else { return Step::Failure };
-        if last.header != first.header.as_bytes() || !question.starts_with(&format!("r={},", last.nonce)) {
+        if last.header != first.header.as_bytes() || !server_first.starts_with(&format!("r={},", last.nonce)) {
             return Step::Failure;
         }
-        let message = format!("{},{question},{}", first.bare, last.signed);
+        let message = format!("{},{server_first},{}", first.bare, last.signed);
         let name = self.client.full_name(&first.name);
         let row = self.table.rows.identity(&name).unwrap_or_default();
         let mut known = valid_credentials(&self.table.rows, &row);

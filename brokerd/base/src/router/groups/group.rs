@@ -41,9 +41,9 @@ pub(super) struct Group {
 }
 
 impl Group {
-    pub(super) fn new(text: Arc<str>) -> Self {
+    pub(super) fn new(shared_filter: Arc<str>) -> Self {
         Self {
-            shared_filter: text,
+            shared_filter,
             version: 0,
             members: Vec::new(),
             ends: [0; 2],

@@ -12,8 +12,8 @@ pub(super) struct HashKey {
 }
 
 impl HashKey {
-    pub(super) fn new(bits: u64) -> Self {
-        Self { state: QualityState::default(), mask: bits }
+    pub(super) fn new(mask: u64) -> Self {
+        Self { state: QualityState::default(), mask }
     }
 
     #[inline]

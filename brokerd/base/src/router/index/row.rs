@@ -118,16 +118,16 @@ impl LargeRow {
         }
         let place = self.list.len() as u32;
         self.list.push(subscriber);
-        let Self { list, positions: places, .. } = self;
+        let Self { list, positions, .. } = self;
         let rehash = |place: &u32| hash(key(&list[*place as usize]));
-        if let Some(places) = places {
+        if let Some(places) = positions {
             places.insert_unique(hash(key(&subscriber)), place, rehash);
         } else if list.len() > MAX_UNINDEXED {
             let mut table = HashTable::with_capacity(2 * MAX_UNINDEXED);
             for (place, subscriber) in (0..).zip(list.iter()) {
                 table.insert_unique(hash(key(subscriber)), place, rehash);
             }
-            *places = Some(Box::new(table));
+            *positions = Some(Box::new(table));
         }
         true
     }
@@ -135,8 +135,8 @@ impl LargeRow {
     fn remove(&mut self, session: (u16, u32)) -> bool {
         let Some(place) = self.find(session) else { return false };
         self.list.swap_remove(place);
-        let Self { list, positions: places, .. } = self;
-        if let Some(table) = places {
+        let Self { list, positions, .. } = self;
+        if let Some(table) = positions {
             if let Ok(found) = table.find_entry(hash(session), |at| *at as usize == place) {
                 found.remove();
             }
@@ -146,7 +146,7 @@ impl LargeRow {
                 *at = place as u32;
             }
             if list.len() <= MAX_UNINDEXED / 2 {
-                *places = None;
+                *positions = None;
             } else if table.capacity() > 4 * list.len() + MAX_UNINDEXED {
                 table.shrink_to(2 * list.len(), |place| hash(key(&list[*place as usize])));
             }

@@ -158,8 +158,8 @@ impl Engine {
             peer.is_announcing = false;
             return None;
         }
-        let (base, to, distrusted) = (peer.announced.clone(), peer.peer_since, peer.generation);
-        Some(Announcement { view, base, peer_since: to, generation: distrusted })
+        let (base, peer_since, generation) = (peer.announced.clone(), peer.peer_since, peer.generation);
+        Some(Announcement { view, base, peer_since, generation })
     }
 
     pub(in crate::claims) fn mark_announced(&mut self, peer: &str, announcement: Announcement) {

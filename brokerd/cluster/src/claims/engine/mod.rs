@@ -122,7 +122,7 @@ impl Engine {
         let instance = clock.now();
         let (rows, peers, pending) = (Rows::new(), HashMap::default(), HashMap::default());
         let wills = Wills::new(max_wills_bytes);
-        let (cancelled, adopted, ends, late) = (0, HashSet::default(), EndedSessions::new(), Recent::default());
+        let (cancelled, adopted, ended, late_claims) = (0, HashSet::default(), EndedSessions::new(), Recent::default());
         Self {
             node,
             clock,
@@ -134,8 +134,8 @@ impl Engine {
             peers,
             adopted,
             pending,
-            ended: ends,
-            late_claims: late,
+            ended,
+            late_claims,
             contested: Recent::default(),
             live: Vec::new(),
             pinning: Pinning::Never,

@@ -37,7 +37,7 @@ pub(crate) async fn attach_handover(shard: Handle, handover: Handover) {
 }
 
 pub(crate) async fn attach(shard: Handle, transport: Transport, client: AuthenticatedClient) {
-    let AuthenticatedClient { mut negotiated, unread: rest, mut connected, identity } = client;
+    let AuthenticatedClient { mut negotiated, unread, mut connected, identity } = client;
     let (recipient, client_id) = (negotiated.recipient(), negotiated.client_id.clone());
     let caller = || ClientInfo::new(&connected, &client_id, negotiated.username.as_deref());
     let denied = || ClientInfo { cause: Some(FOREIGN_SESSION), ..caller() };
@@ -57,15 +57,15 @@ pub(crate) async fn attach(shard: Handle, transport: Transport, client: Authenti
             return refuse(&shard, transport, recipient, caller, &ReasonCode::ServerUnavailable.into()).await;
         }
     };
-    let ClaimOutcome { granted, new_sid: place, will_epoch: entrusted, ownership: ended } = taken;
+    let ClaimOutcome { granted, new_sid, will_epoch, ownership } = taken;
     let Ok(grant) = granted else {
         // On another node, the client id belongs to another user's session.
         return refuse(&shard, transport, recipient, denied(), &ReasonCode::NotAuthorized.into()).await;
     };
-    let given_up = || withdraw_will(&shard, &client_id, entrusted);
+    let given_up = || withdraw_will(&shard, &client_id, will_epoch);
     // With replicas, the session may be in an offline store. A release would tell the registrar that it has ended.
-    let is_elsewhere = place.is_err() && (grant.previous.is_some() || in_progress.is_some());
-    if let Err(loss) = ended {
+    let is_elsewhere = new_sid.is_err() && (grant.previous.is_some() || in_progress.is_some());
+    if let Err(loss) = ownership {
         // Another node got the client id after the grant. This connection has lost, and the local session moves to that
         // node.
         given_up();
@@ -82,7 +82,7 @@ pub(crate) async fn attach(shard: Handle, transport: Transport, client: Authenti
         given_up();
         return shard.borrow_mut().return_claim(&client_id, grant.epoch, is_elsewhere); // its listener was stopped meanwhile
     }
-    let place = match place {
+    let place = match new_sid {
         Ok(place) => place,
         Err(error) => {
             given_up();
@@ -112,7 +112,7 @@ pub(crate) async fn attach(shard: Handle, transport: Transport, client: Authenti
     match attached {
         Some(slot) => {
             shard.borrow().shared().access.note_connect(&tenant, &client_id);
-            shard.borrow_mut().start_reading(slot, &rest);
+            shard.borrow_mut().start_reading(slot, &unread);
         }
         None => given_up(),
     }
@@ -180,32 +180,32 @@ async fn claim_session(
         (shard.shared().clone(), Claim { needs_registrar: is_replicated, ..shard.new_claim(negotiated, identity) })
     };
     let (mut claiming, mut granted) = ActiveClaim::request(shard, claim.clone(), ClaimKind::Client).await;
-    let mut place = match &mut granted {
+    let mut new_sid = match &mut granted {
         Ok(grant) => prepare_session(shard, negotiated, claim, grant, &mut claiming).await,
         Err(_) => Ok(None),
     };
-    let entrusted = match (&granted, &place) {
+    let will_epoch = match (&granted, &new_sid) {
         (Ok(grant), Ok(_)) => replicate_will(shard, negotiated, identity, grant.epoch).await,
         _ => Epoch::default(),
     };
-    if let (Some(store), Ok(None)) = (&shared.store, &place)
-        && entrusted != Epoch::default()
+    if let (Some(store), Ok(None)) = (&shared.store, &new_sid)
+        && will_epoch != Epoch::default()
     {
         // Meanwhile, the session may have ended, or lost its connection and unloaded its message bodies.
-        place = resume::prepare(shard, store, negotiated, entrusted).await;
+        new_sid = resume::prepare(shard, store, negotiated, will_epoch).await;
     }
-    let ended = claiming.end(granted.as_ref().ok().map(|grant| grant.epoch));
-    ClaimOutcome { granted, new_sid: place, will_epoch: entrusted, ownership: ended }
+    let ownership = claiming.end(granted.as_ref().ok().map(|grant| grant.epoch));
+    ClaimOutcome { granted, new_sid, will_epoch, ownership }
 }
 
 /// Replicates the will to another node before CONNACK. Returns the epoch of that will, or 0.
 async fn replicate_will(shard: &Handle, negotiated: &Negotiated, identity: &Identity, epoch: Epoch) -> Epoch {
-    let (will, elsewhere) = {
+    let (will, cluster) = {
         let shard = shard.borrow();
         (shard.will_to_replicate(negotiated, identity, epoch), shard.shared().cluster.clone())
     };
     let Some(will) = will else { return Epoch::default() };
-    elsewhere.entrust(will).await;
+    cluster.entrust(will).await;
     epoch
 }
 

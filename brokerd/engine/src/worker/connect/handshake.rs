@@ -104,9 +104,9 @@ async fn receive_connect(
         }
         LoginMethod::Exchange(mechanism, who, data) => {
             let limits = limits_before_connack(shard, &connected);
-            let (transport, greeting, negotiated) = (&transport, &mut greeting, &mut negotiated);
+            let (transport, reader, negotiated) = (&transport, &mut greeting, &mut negotiated);
             let connected = &connected;
-            let mut applicant = AuthExchange { transport, connected, reader: greeting, limits, negotiated, deadline };
+            let mut applicant = AuthExchange { transport, connected, reader, limits, negotiated, deadline };
             applicant.run(shard, &*mechanism, who, data).await
         }
     };
@@ -128,14 +128,14 @@ async fn receive_connect(
             return None;
         }
     };
-    let mut rest = greeting.rest().to_vec();
+    let mut unread = greeting.rest().to_vec();
     let has_backends = |rules: &Policy| rules.has_login_backends() || rules.has_authorizers();
-    if came.elapsed() >= SLOW_LOGIN && has_backends(shard.borrow().policy()) && has_given_up(&transport, &mut rest) {
+    if came.elapsed() >= SLOW_LOGIN && has_backends(shard.borrow().policy()) && has_given_up(&transport, &mut unread) {
         let caller = ClientInfo::new(&connected, &negotiated.client_id, negotiated.username.as_deref());
         shard.borrow().log().log_refusal(REFUSED, caller, &"it closed the connection while it waited for its login");
         return None;
     }
-    Some((transport, AuthenticatedClient { negotiated, unread: rest, connected, identity }))
+    Some((transport, AuthenticatedClient { negotiated, unread, connected, identity }))
 }
 
 /// A client that has given up may have connected again, so its old CONNECT must not take over or clean the session. A

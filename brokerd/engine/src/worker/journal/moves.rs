@@ -150,14 +150,14 @@ mod tests {
         for number in [1, 2] {
             let confirm = confirm.clone();
             let receipts = vec![OnDelivered::new(move |_| _ = confirm.send(number))];
-            let (transactions, unreceived) = <_>::default();
+            let (transactions, deferred_ops) = <_>::default();
             moves.push_result(PendingResult {
                 number,
                 failure: None,
                 receipts,
                 relays: 1,
                 transactions,
-                deferred_ops: unreceived,
+                deferred_ops,
                 deferred_batch: None,
             });
         }

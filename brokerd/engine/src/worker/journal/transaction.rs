@@ -50,8 +50,8 @@ impl Transaction {
     /// Creates a transaction for its first worker, which must also join.
     pub(crate) fn open() -> Arc<Self> {
         let parts = Mutex::new(Parts { missing: 1, ..Parts::default() });
-        let (state, at_work) = (AtomicU8::new(OPEN), AtomicUsize::new(0));
-        Arc::new(Self { parts, state, refused: OnceLock::new(), unfinished_workers: at_work })
+        let (state, unfinished_workers) = (AtomicU8::new(OPEN), AtomicUsize::new(0));
+        Arc::new(Self { parts, state, refused: OnceLock::new(), unfinished_workers })
     }
 
     /// Expects another worker, which gets the messages.

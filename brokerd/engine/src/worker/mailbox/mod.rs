@@ -5,6 +5,7 @@ pub(crate) mod command;
 pub(crate) mod new_connections;
 pub(crate) mod unparker;
 
+use crate::worker::sessions::ids::worker_for_id;
 use std::pin::{Pin, pin};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
@@ -60,15 +61,15 @@ pub(crate) struct Mailbox {
 }
 
 impl Mailbox {
-    fn new(bound: usize) -> Self {
-        let (alarm, lent) = (Arc::default(), LentShard::default());
+    fn new(max_bytes: usize) -> Self {
+        let (unparker, lent_shard) = (Arc::default(), LentShard::default());
         Self {
             mail: Mutex::default(),
             bytes: AtomicUsize::new(0),
-            max_bytes: bound,
+            max_bytes,
             wake: Notify::new(),
-            unparker: alarm,
-            lent_shard: lent,
+            unparker,
+            lent_shard,
         }
     }
 
@@ -242,17 +243,6 @@ impl Mailboxes for WorkerMailboxes {
             mailbox.post(Mail::Uncongested);
         }
     }
-}
-
-/// Stored watermarks rely on this hash too.
-pub(crate) fn worker_for_id(client_id: &str, workers: usize) -> u16 {
-    let mut hash = 0xcbf2_9ce4_8422_2325_u64; // FNV-1a
-    for byte in client_id.bytes() {
-        hash = (hash ^ u64::from(byte)).wrapping_mul(0x0100_0000_01b3);
-    }
-    // Mix the bits, because FNV-1a changes only the low ones if ids differ in the last character.
-    let mixed = (hash ^ (hash >> 32)).wrapping_mul(0x9e37_79b9_7f4a_7c15) >> 32;
-    u16::try_from(mixed % workers.max(1) as u64).unwrap_or(0)
 }
 
 #[cfg(test)]

@@ -23,8 +23,8 @@ impl Clients for Workers {
         self.next_mailbox().spawn(Task::Listen(accepting));
     }
 
-    fn accept(&self, socket: StdSocket, connected: Connected, place: Option<HandshakePermit>) {
-        self.next_mailbox().spawn(Task::Handshake(Accepted { socket, connected, permit: place }));
+    fn accept(&self, socket: StdSocket, connected: Connected, permit: Option<HandshakePermit>) {
+        self.next_mailbox().spawn(Task::Handshake(Accepted { socket, connected, permit }));
     }
 
     fn send_cut_off_away(&self) -> Boxed<'_, ()> {

@@ -17,8 +17,8 @@ impl Workers {
         let Some(old) = self.call(0, |shard| shard.shared().clone()).await else { return }; // the node is stopping
         let settings = settings(config, self.queue_problems.clone());
         let rewrite = Rewrite::new(&config.rewrite, settings.decode);
-        let automatic = config.auto_subscribe.iter().map(AutoSubscription::new).collect();
-        let new = Arc::new(Shared { settings, rewrite, auto_subscribe: automatic, ..Shared::clone(&old) });
+        let auto_subscribe = config.auto_subscribe.iter().map(AutoSubscription::new).collect();
+        let new = Arc::new(Shared { settings, rewrite, auto_subscribe, ..Shared::clone(&old) });
         let mut former = Vec::new();
         for worker in self.worker_ids() {
             let new = new.clone();

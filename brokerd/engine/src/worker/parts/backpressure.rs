@@ -100,8 +100,8 @@ pub(crate) struct Backpressure {
 }
 
 impl Backpressure {
-    pub(crate) fn new(worker: u16, all: Arc<NodeBacklogs>) -> Self {
-        Self { node_backlogs: worker, all, ..Self::default() }
+    pub(crate) fn new(node_backlogs: u16, all: Arc<NodeBacklogs>) -> Self {
+        Self { node_backlogs, all, ..Self::default() }
     }
 
     /// Whether no session of this worker has a backlog or refuses messages.
@@ -170,10 +170,10 @@ impl Backpressure {
         let key = (self.node_backlogs, session.slot);
         match self.backlogs.get(&session.slot) {
             None if queue.reaches_quarters(2, limits) && wait > 0 => {
-                let (until, goal) = (now.after_millis(wait), queue.delivery_goal(limits));
+                let (check_at, goal) = (now.after_millis(wait), queue.delivery_goal(limits));
                 self.backlogs
-                    .insert(key.1, Backlog { check_at: until, goal, written: 0, is_slow: false, receipts: Vec::new() });
-                self.checks.set(until, session);
+                    .insert(key.1, Backlog { check_at, goal, written: 0, is_slow: false, receipts: Vec::new() });
+                self.checks.set(check_at, session);
                 self.all.sessions.lock().insert(key, WaitingPublishers::default());
                 self.all.count.fetch_add(1, Ordering::Relaxed);
             }

@@ -129,10 +129,10 @@ impl DelayedMessages {
         self.budget.bytes.fetch_sub(size, Relaxed);
     }
 
-    pub(crate) fn push(&mut self, at: Time, message: Message, client_id: Arc<str>, identity: Identity) {
+    pub(crate) fn push(&mut self, due: Time, message: Message, client_id: Arc<str>, identity: Identity) {
         self.last_number += 1;
         self.heap.push(DelayedMessage {
-            due: at,
+            due,
             number: self.last_number,
             message,
             client_id,

@@ -69,11 +69,11 @@ impl Exclusives {
     pub(crate) fn finish_claim(&self, key: &Arc<str>, granted: Option<Epoch>) -> bool {
         let mut table = self.0.lock();
         let Some(row) = table.row(key).filter(|row| matches!(row.state, State::Claiming { .. })) else { return false };
-        let State::Claiming { lost_at: lost, is_wanted: true } = row.state else {
+        let State::Claiming { lost_at, is_wanted: true } = row.state else {
             table.remove(key);
             return false;
         };
-        let Some(epoch) = granted.filter(|epoch| *epoch > lost) else {
+        let Some(epoch) = granted.filter(|epoch| *epoch > lost_at) else {
             table.remove(key);
             return false;
         };
@@ -103,8 +103,8 @@ impl Exclusives {
         let mut table = self.0.lock();
         let row = table.row(key)?;
         match &mut row.state {
-            State::Claiming { lost_at: lost, .. } => {
-                *lost = epoch.max(*lost);
+            State::Claiming { lost_at, .. } => {
+                *lost_at = epoch.max(*lost_at);
                 None
             }
             State::Held(held) if *held >= epoch => None,

@@ -11,8 +11,8 @@ pub(crate) struct OfflineCount {
 }
 
 impl OfflineCount {
-    pub(crate) const fn new(of_node: Arc<AtomicUsize>) -> Self {
-        Self { local: 0, node_total: of_node }
+    pub(crate) const fn new(node_total: Arc<AtomicUsize>) -> Self {
+        Self { local: 0, node_total }
     }
 
     pub(crate) const fn local(&self) -> usize {

@@ -44,8 +44,8 @@ pub(crate) struct Partials {
 
 impl Partials {
     /// `most` limits the total size. A single packet may exceed it.
-    pub(crate) const fn new(most: usize) -> Self {
-        Self { max_bytes: most, bytes: 0, by_age: BTreeMap::new(), last_id: NonZeroU64::MIN }
+    pub(crate) const fn new(max_bytes: usize) -> Self {
+        Self { max_bytes, bytes: 0, by_age: BTreeMap::new(), last_id: NonZeroU64::MIN }
     }
 
     /// Updates the memory of a packet. Without an id, the packet is new.

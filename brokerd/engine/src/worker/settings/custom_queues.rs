@@ -37,7 +37,7 @@ pub(crate) struct QueueProblems {
 }
 
 impl CustomQueues {
-    pub(crate) fn new(config: &Config, of_clients: &SessionLimits, troubles: Arc<QueueProblems>) -> Self {
+    pub(crate) fn new(config: &Config, of_clients: &SessionLimits, problems: Arc<QueueProblems>) -> Self {
         // Messages that were accepted before all workers and nodes know that the queue is full.
         let under_way = config.mqtt.max_partial_bytes.saturating_add(config.node.worker_queue);
         let limits = |bytes: usize, refuses: bool| {
@@ -66,7 +66,7 @@ impl CustomQueues {
         let mut all: Vec<_> = std::iter::once((String::new(), unknown)).chain(bridges).collect();
         let bridges = all.len();
         all.extend(config.queues.iter().map(|own| (own.client_id.clone(), limits(own.queue_bytes, own.refuses))));
-        Self { limits: all, bridges, problems: troubles }
+        Self { limits: all, bridges, problems }
     }
 
     /// The tag for [`Self::limits_at`], or 0 if this client has the default limits.

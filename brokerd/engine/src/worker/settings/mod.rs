@@ -51,7 +51,7 @@ pub(crate) fn settings(config: &Config, queue_troubles: Arc<QueueProblems>) -> S
         gets_publishers: false,
         auth_timeout: u64::try_from(mqtt.connect_timeout.as_millis()).unwrap_or(u64::MAX),
     };
-    let own_queues = CustomQueues::new(config, &session, queue_troubles);
+    let custom_queues = CustomQueues::new(config, &session, queue_troubles);
     Settings {
         decode: Limits {
             max_packet_size: mqtt.max_packet_size,
@@ -92,7 +92,7 @@ pub(crate) fn settings(config: &Config, queue_troubles: Arc<QueueProblems>) -> S
         },
         presence: mqtt.presence,
         deny_disconnects: mqtt.deny_action == config::DenyAction::Disconnect,
-        custom_queues: own_queues,
+        custom_queues,
         publisher_filters: (config.bridges.iter().filter(|bridge| bridge.target != config::Target::Mqtt))
             .flat_map(|bridge| bridge.topics.iter().map(|line| line.here.filter.clone()))
             .collect(),

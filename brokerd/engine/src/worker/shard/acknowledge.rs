@@ -156,8 +156,8 @@ impl Shard {
                     self.count_unstored(u64::from(worst.is_refusal()));
                     self.finish_publish_once(id, size);
                 }
-                Some(Waiting::Suback { session, suback: answer }) => self.send_suback(session, *answer),
-                Some(Waiting::Operator { result_tx: told, worst, .. }) => drop(told.send(!worst.is_refusal())),
+                Some(Waiting::Suback { session, suback }) => self.send_suback(session, *suback),
+                Some(Waiting::Operator { result_tx, worst, .. }) => drop(result_tx.send(!worst.is_refusal())),
                 Some(Waiting::Outbox { id, ticket, worst, .. }) => {
                     self.settle_row(id);
                     if let Some(ticket) = ticket {

@@ -1,6 +1,9 @@
 //! Stores and publishes delayed messages. In a shared store, the message id names the node that holds it.
 
+use crate::worker::mailbox::command::Command;
+use crate::worker::parts::authorizer::pending::MAX_BYTES;
 use std::sync::Arc;
+use std::time::Duration;
 
 use brokerd_access::auth::Identity;
 use brokerd_base::metrics::Metric;
@@ -78,10 +81,10 @@ impl Shard {
     }
 
     pub(super) fn publish_due(&mut self, held: DelayedMessage) {
-        let DelayedMessage { due: at, number, message, client_id, identity, is_allowed } = held;
+        let DelayedMessage { due, number, message, client_id, identity, is_allowed } = held;
         let needs_check = !is_allowed && !matches!(&*client_id, OPERATOR | RULE_CLIENT_ID);
         if needs_check && self.authorizer.must_await_permission(&client_id, &identity, &message, true) {
-            let publication = PendingPublish { kind: PendingKind::Delayed { number }, message, identity, since: at };
+            let publication = PendingPublish { kind: PendingKind::Delayed { number }, message, identity, since: due };
             return self.await_permission(&client_id, publication);
         }
         self.delayed.release(message.heap_size());
@@ -149,22 +152,6 @@ impl Shard {
         }
     }
 
-    pub(super) fn restore_delayed(&mut self, kept: store::Delayed) {
-        if !self.delayed.add_restored(kept.id) {
-            return;
-        }
-        if is_will(kept.id) {
-            return self.restore_will(kept);
-        }
-        let clock = self.shared.clock();
-        let mut message = Arc::unwrap_or_clone(kept.message);
-        message.expires_at = kept.expires_at.map(|at| clock.to_time(at));
-        let identity = self.authorizer.policy().detach_login(&records::identity(kept.principal, kept.ip), &mut message);
-        self.delayed.charge(message.heap_size());
-        message.id = kept.id;
-        self.delayed.push(clock.to_time(kept.due), message, (*kept.client_id).into(), identity);
-    }
-
     pub(super) fn age_delayed(&mut self, millis: u64) {
         self.begin_turn();
         self.delayed.age(millis, |DelayedMessage { due: at, message, client_id, identity, .. }| {
@@ -172,5 +159,39 @@ impl Shard {
             self.journal.ops.extend(self.shared.store.as_ref().map(put));
         });
         self.flush();
+    }
+
+    pub(super) fn await_permission(&mut self, client_id: &Arc<str>, mut publication: PendingPublish) {
+        let PendingPublish { kind, message, identity, since } = &mut publication;
+        // A node that gets the client waits for all messages that are recorded in `wills`.
+        match *kind {
+            PendingKind::Will { epoch, is_stored, .. } => {
+                message.id = delayed_id(&self.shared.node, epoch.0);
+                if self.authorizer.pending().iter(&(client_id.clone(), false)).any(|it| it.message.id == message.id) {
+                    return;
+                }
+                self.wills.record_sent(message.id, client_id);
+                // The record of its session no longer has the will, and no other node does.
+                if is_stored && (self.wills_move_with_sessions() || self.shared.cluster.is_alone()) {
+                    self.delayed.add_restored(message.id);
+                    self.store_delayed(message, *since, client_id, identity);
+                }
+            }
+            PendingKind::Unread if self.authorizer.pending().is_full() => {
+                self.counters.inc(Metric::MessagesDropped);
+                let limit = format!("a worker keeps {} MiB of them: check the sources of permissions", MAX_BYTES >> 20);
+                return self.log().node_limit("messages of closed connections that wait for a permission", &limit);
+            }
+            PendingKind::Unread => {
+                self.assign_id(message);
+                self.wills.record_sent(message.id, client_id);
+            }
+            PendingKind::Delayed { .. } => {}
+        }
+        let is_first = !self.authorizer.pending().has(client_id, matches!(kind, PendingKind::Delayed { .. }));
+        self.authorizer.pending().push(client_id, publication);
+        if is_first {
+            self.schedule(Duration::ZERO, Command::CheckPending); // the caller is in the middle of closing a connection
+        }
     }
 }

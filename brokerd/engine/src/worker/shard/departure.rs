@@ -20,8 +20,8 @@ use crate::worker::parts::takeover::claims::holder_of;
 use crate::worker::sessions::entry::{Entry, MoveState};
 use crate::worker::sessions::table::SessionHandle;
 use crate::worker::shard::Shard;
-use crate::worker::workers::POLL_INTERVAL;
 
+const POLL_INTERVAL: Duration = Duration::from_millis(2);
 /// With a shared store: how long a departed session stays if its new owner does not confirm it.
 const SHARED_DEPARTURE_TIMEOUT: Duration = Duration::from_secs(10);
 /// Microseconds after which no CONNECT waits for the previous node any more.

@@ -99,9 +99,9 @@ impl Shard {
                 Reservation::Claim => {}
             }
             let claim = exclusive_claim(&key, &client_id);
-            let (elsewhere, client_id) = (self.shared.cluster.clone(), client_id.clone());
+            let (cluster, client_id) = (self.shared.cluster.clone(), client_id.clone());
             self.spawn(async move {
-                let granted = elsewhere.claim(claim).await.ok().map(|grant| grant.epoch);
+                let granted = cluster.claim(claim).await.ok().map(|grant| grant.epoch);
                 Command::ExclusiveReclaimed { client_id, filter, granted }
             });
         }

@@ -141,8 +141,8 @@ impl Shard {
         let entry = self.sessions.at_mut(slot)?;
         let out = &mut self.out;
         let of = |granted: Granted| (granted.filter, entry.session.reclaim(granted.serial, in_flight, out));
-        let of_groups = granted.into_iter().filter(Granted::is_shared).map(of).collect();
-        Some(Undelivered { by_group: of_groups, removals: out.changes.drain(..).collect() })
+        let by_group = granted.into_iter().filter(Granted::is_shared).map(of).collect();
+        Some(Undelivered { by_group, removals: out.changes.drain(..).collect() })
     }
 
     /// Reassigns messages to other members and removes them from the stored queue. If the receivers belong to this
@@ -150,17 +150,17 @@ impl Shard {
     /// once if the session moves, because its new node must not find them. The same applies if the worker stops,
     /// because it would miss the confirmation.
     pub(super) fn reassign(&mut self, slot: u32, left: Option<Undelivered>) {
-        let Some(Undelivered { by_group: of_groups, removals: gone }) = left else { return };
+        let Some(Undelivered { by_group, removals }) = left else { return };
         // With replicas, the same commit puts them into the outbox.
         let may_wait = !self.is_stopping && !self.turn.service.is_replicated();
         let entry = self.sessions.at(slot).filter(|entry| !entry.is_departing && may_wait);
-        let Some(sid) = entry.and_then(|entry| entry.sid()).filter(|_| !gone.is_empty()) else {
-            self.remove_entries(slot, gone);
-            return self.redispatch_all(of_groups, None);
+        let Some(sid) = entry.and_then(|entry| entry.sid()).filter(|_| !removals.is_empty()) else {
+            self.remove_entries(slot, removals);
+            return self.redispatch_all(by_group, None);
         };
-        let (count, key) = (gone.len() as u64, self.members.begin_reassign(sid, gone));
+        let (count, key) = (removals.len() as u64, self.members.begin_reassign(sid, removals));
         let done = self.on_delivered(move |outcome| Command::Reassigned { key, count, outcome });
-        self.redispatch_all(of_groups, Some(&done));
+        self.redispatch_all(by_group, Some(&done));
         if Arc::strong_count(&done) == 1
             && let Some(gone) = self.members.end_reassign(key)
         {

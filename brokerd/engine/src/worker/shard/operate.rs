@@ -170,14 +170,13 @@ impl Shard {
             let delivery = Delivery { message, qos, retain: false, subscription_ids, shared: None };
             self.step(slot, |session, limits, now, out| session.deliver(&delivery, limits, now, out));
         }
-        let (told, stored) = oneshot::channel();
+        let (result_tx, stored) = oneshot::channel();
         if self.shared.store.is_some() {
-            let ticket = self
-                .turn
-                .add_waiter(self.worker, Waiting::Operator { result_tx: told, remaining: 1, worst: Outcome::Done });
+            let ticket =
+                self.turn.add_waiter(self.worker, Waiting::Operator { result_tx, remaining: 1, worst: Outcome::Done });
             self.confirm_with_batch(Some(ticket));
         } else {
-            let _ = told.send(true); // the receiver is right here
+            let _ = result_tx.send(true); // the receiver is right here
         }
         Some(stored)
     }

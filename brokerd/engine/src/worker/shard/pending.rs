@@ -6,7 +6,6 @@ use std::time::Duration;
 
 use brokerd_access::auth::{DecisionCache, Identity};
 use brokerd_base::metrics::Metric;
-use brokerd_base::registry::delayed_id;
 use mqtt::codec::Framed;
 use mqtt::packet::{Packet, Publish};
 use mqtt::session::{Closing, Event, Outputs};
@@ -14,7 +13,7 @@ use mqtt::{Qos, ReasonCode, codec};
 
 use crate::worker::mailbox::command::{AfterAuthz, Command, QueryPurpose};
 use crate::worker::parts::authorizer::pending::{
-    MAX_BYTES, MAX_PENDING_PER_TURN, NextStep, PendingKind, PendingPublish, QueueKey,
+    MAX_PENDING_PER_TURN, NextStep, PendingKind, PendingPublish, QueueKey,
 };
 use crate::worker::parts::delayed::DelayedMessage;
 use crate::worker::sessions::connection::Conn;
@@ -27,40 +26,6 @@ const MAX_READS: usize = 32;
 const READ_BYTES: usize = 64 << 10;
 
 impl Shard {
-    pub(super) fn await_permission(&mut self, client_id: &Arc<str>, mut publication: PendingPublish) {
-        let PendingPublish { kind, message, identity, since } = &mut publication;
-        // A node that gets the client waits for all messages that are recorded in `wills`.
-        match *kind {
-            PendingKind::Will { epoch, is_stored, .. } => {
-                message.id = delayed_id(&self.shared.node, epoch.0);
-                if self.authorizer.pending().iter(&(client_id.clone(), false)).any(|it| it.message.id == message.id) {
-                    return;
-                }
-                self.wills.record_sent(message.id, client_id);
-                // The record of its session no longer has the will, and no other node does.
-                if is_stored && (self.wills_move_with_sessions() || self.shared.cluster.is_alone()) {
-                    self.delayed.add_restored(message.id);
-                    self.store_delayed(message, *since, client_id, identity);
-                }
-            }
-            PendingKind::Unread if self.authorizer.pending().is_full() => {
-                self.counters.inc(Metric::MessagesDropped);
-                let limit = format!("a worker keeps {} MiB of them: check the sources of permissions", MAX_BYTES >> 20);
-                return self.log().node_limit("messages of closed connections that wait for a permission", &limit);
-            }
-            PendingKind::Unread => {
-                self.assign_id(message);
-                self.wills.record_sent(message.id, client_id);
-            }
-            PendingKind::Delayed { .. } => {}
-        }
-        let is_first = !self.authorizer.pending().has(client_id, matches!(kind, PendingKind::Delayed { .. }));
-        self.authorizer.pending().push(client_id, publication);
-        if is_first {
-            self.schedule(Duration::ZERO, Command::CheckPending); // the caller is in the middle of closing a connection
-        }
-    }
-
     /// A waiting will must not arrive after the messages of the new connection.
     pub(super) fn outdate_pending_wills(&mut self, client_id: &str) {
         if !self.authorizer.pending().is_empty() {

@@ -1,5 +1,6 @@
 //! Restores stored sessions without the bodies of their messages, and loads these bodies when a client returns.
 
+use brokerd_base::registry::is_will;
 use std::ops::RangeInclusive;
 use std::sync::Arc;
 
@@ -255,6 +256,22 @@ impl Shard {
             }
         }
         self.flush();
+    }
+
+    pub(super) fn restore_delayed(&mut self, kept: store::Delayed) {
+        if !self.delayed.add_restored(kept.id) {
+            return;
+        }
+        if is_will(kept.id) {
+            return self.restore_will(kept);
+        }
+        let clock = self.shared.clock();
+        let mut message = Arc::unwrap_or_clone(kept.message);
+        message.expires_at = kept.expires_at.map(|at| clock.to_time(at));
+        let identity = self.authorizer.policy().detach_login(&records::identity(kept.principal, kept.ip), &mut message);
+        self.delayed.charge(message.heap_size());
+        message.id = kept.id;
+        self.delayed.push(clock.to_time(kept.due), message, (*kept.client_id).into(), identity);
     }
 }
 

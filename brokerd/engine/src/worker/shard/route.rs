@@ -213,7 +213,7 @@ impl Shard {
             // A will, an event, or a message that was accepted before the store went offline.
             self.keep_for_offline_store(message, publisher.unwrap_or(key), &matches.shared);
         }
-        let is_all_here = peers.is_empty() && !is_kept && matches.shared.is_empty();
+        let is_all_local = peers.is_empty() && !is_kept && matches.shared.is_empty();
         let elsewhere = self.worker_confirmations(&matches);
         if message.qos == Qos::ExactlyOnce && !self.turn.service.is_replicated() {
             self.journal.begin_transaction();
@@ -256,7 +256,7 @@ impl Shard {
             self.confirm_with_batch(ticket);
         }
         self.turn.matches = matches;
-        Routed { ticket, is_all_local: is_all_here, is_in_outbox: false }
+        Routed { ticket, is_all_local, is_in_outbox: false }
     }
 
     /// Queues a message for the sessions of peers that are down. Returns whether they may have plain subscribers.

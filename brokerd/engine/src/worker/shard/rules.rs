@@ -143,10 +143,10 @@ impl Shard {
     }
 
     pub(super) fn is_congested(&mut self) -> bool {
-        let boxes = &self.shared.mailboxes;
+        let mailboxes = &self.shared.mailboxes;
         self.outbox.is_full()
             || self.backpressure.take_hit_full_peer()
-            || (0..boxes.iter().len()).any(|it| boxes.is_full(it as u16))
+            || (0..mailboxes.iter().len()).any(|it| mailboxes.is_full(it as u16))
     }
 
     /// Returns the message to route, and when it was retained.
@@ -183,10 +183,10 @@ impl Shard {
             };
             piece.refusal = self.outputs_refusal(&ruled);
             if piece.refusal.is_none() {
-                let (told, confirmation) = oneshot::channel();
+                let (result_tx, confirmation) = oneshot::channel();
                 let ticket = self
                     .turn
-                    .add_waiter(self.worker, Waiting::Operator { result_tx: told, remaining: 1, worst: Outcome::Done });
+                    .add_waiter(self.worker, Waiting::Operator { result_tx, remaining: 1, worst: Outcome::Done });
                 let routed = self.route_with_outputs(*ruled, None, Some(ticket), |_, _| Routed::default());
                 piece.confirmations.push(routed.ticket.map(|_| confirmation));
             }

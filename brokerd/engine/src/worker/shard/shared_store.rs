@@ -175,8 +175,8 @@ impl Shard {
         let count = relays.len();
         for (_, relayed) in relays {
             self.counters.add(Metric::MessagesRelayed, relayed.entries.len() as u64);
-            let elsewhere = self.shared.cluster.clone();
-            self.spawn(async move { Command::Relayed { batch, is_done: elsewhere.relay(relayed).await } });
+            let cluster = self.shared.cluster.clone();
+            self.spawn(async move { Command::Relayed { batch, is_done: cluster.relay(relayed).await } });
         }
         count
     }
@@ -266,7 +266,7 @@ impl Shard {
     /// forwarded first.
     pub(super) fn handle_commit(&mut self, kept: CommitResult) {
         self.begin_turn();
-        let CommitResult { number, result, receipts, transactions, deferred_ops: unreceived } = kept;
+        let CommitResult { number, result, receipts, transactions, deferred_ops } = kept;
         let failure = match &result {
             Ok(outcome) if outcome.is_full => Some(ReasonCode::QuotaExceeded),
             Ok(_) => None,
@@ -283,7 +283,7 @@ impl Shard {
             receipts,
             relays,
             transactions,
-            deferred_ops: unreceived,
+            deferred_ops,
             deferred_batch: None,
         });
         self.finish_commits();

@@ -119,13 +119,13 @@ impl Shard {
     ) -> Done {
         let (worker, boxes) = (self.worker, self.shared.mailboxes.clone());
         Box::new(move |mut result: Result<Outcome, StoreError>| {
-            let mut unreceived = Vec::new();
+            let mut deferred_ops = Vec::new();
             if let Ok(outcome) = &mut result {
                 outcome.is_full |= !transactions.iter().all(|transaction| transaction.is_committed());
                 outcome.fenced.extend(
                     transactions.iter().filter_map(|transaction| transaction.refused()).flat_map(|one| &one.fenced),
                 );
-                unreceived = if outcome.is_unreceived { received } else { unreceived };
+                deferred_ops = if outcome.is_unreceived { received } else { deferred_ops };
             }
             transactions.retain(|transaction| transaction.refused().is_some());
             let lacks_replica = result.as_ref().is_err_and(StoreError::only_lacks_replica);
@@ -145,7 +145,7 @@ impl Shard {
                 result,
                 receipts,
                 transactions,
-                deferred_ops: unreceived,
+                deferred_ops,
             }));
         })
     }

@@ -42,7 +42,7 @@ impl Shard {
         allowed: HashSet<u32>,
     ) {
         let Some(entry) = self.sessions.at(slot) else { return };
-        let answer = PendingSuback {
+        let suback = PendingSuback {
             packet_id,
             epoch,
             codes: Vec::with_capacity(requested.len()),
@@ -53,13 +53,8 @@ impl Shard {
         };
         let most = self.indexing.reserve(requested.len());
         let session = entry.handle(slot);
-        let making = SubscribeProgress {
-            session,
-            requested: requested.into_iter(),
-            remainder: None,
-            suback: answer,
-            version: 0,
-        };
+        let making =
+            SubscribeProgress { session, requested: requested.into_iter(), remainder: None, suback, version: 0 };
         self.activate_some(making, most);
     }
 
@@ -68,7 +63,7 @@ impl Shard {
         self.counters.inc(Metric::SubscribeReceived);
         let Some(entry) = self.sessions.at(slot) else { return };
         let packet_id = Some(long.packet_id);
-        let answer = PendingSuback {
+        let suback = PendingSuback {
             packet_id,
             epoch: entry.epoch,
             codes: Vec::new(),
@@ -79,10 +74,7 @@ impl Shard {
         };
         let (session, requested) = (entry.handle(slot), Vec::new().into_iter());
         let most = self.indexing.reserve(MAX_CHANGES_PER_TURN);
-        self.activate_some(
-            SubscribeProgress { session, requested, remainder: Some(long), suback: answer, version: 0 },
-            most,
-        );
+        self.activate_some(SubscribeProgress { session, requested, remainder: Some(long), suback, version: 0 }, most);
     }
 
     /// Activates up to `most` subscriptions, and postpones the rest. Returns how many were processed.
@@ -118,8 +110,8 @@ impl Shard {
             self.clean_up_revoked(slot, &making.suback.revoked);
         }
         self.save_session(slot);
-        let SubscribeProgress { suback: answer, version, .. } = making;
-        let waiting = Waiting::Suback { session, suback: Box::new(answer) };
+        let SubscribeProgress { suback, version, .. } = making;
+        let waiting = Waiting::Suback { session, suback: Box::new(suback) };
         let ticket = self.turn.add_waiter(self.worker, waiting);
         if self.shared.forward.when_live(version, ticket)
             && let Some(Waiting::Suback { suback: answer, .. }) = self.turn.cancel_wait(ticket)
@@ -281,10 +273,10 @@ impl Shard {
     }
 
     /// Handles an UNSUBSCRIBE that is too large for one step.
-    pub(super) fn unsubscribe_long(&mut self, slot: u32, long: Box<FilterBatch>) {
+    pub(super) fn unsubscribe_long(&mut self, slot: u32, remainder: Box<FilterBatch>) {
         let Some(entry) = self.sessions.at(slot) else { return };
         let (session, epoch) = (entry.handle(slot), entry.epoch);
-        self.unsubscribe_some(UnsubscribeProgress { session, epoch, remainder: long }, MAX_CHANGES_PER_CLIENT);
+        self.unsubscribe_some(UnsubscribeProgress { session, epoch, remainder }, MAX_CHANGES_PER_CLIENT);
     }
 
     /// Ends up to `most` subscriptions, and postpones the rest. Returns how many were processed.

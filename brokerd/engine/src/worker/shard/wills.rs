@@ -133,10 +133,8 @@ impl Shard {
         let id = stored_will_id(&self.shared.node, epoch);
         self.wills.record_sent(id, client_id);
         self.wills.add_undecided(client_id.clone(), (identity.clone(), epoch, will));
-        let (elsewhere, client_id) = (self.shared.cluster.clone(), client_id.clone());
-        self.spawn(
-            async move { Command::DecideWill { is_due: !elsewhere.is_back(&client_id, epoch).await, client_id } },
-        );
+        let (cluster, client_id) = (self.shared.cluster.clone(), client_id.clone());
+        self.spawn(async move { Command::DecideWill { is_due: !cluster.is_back(&client_id, epoch).await, client_id } });
     }
 
     /// Publishes or withdraws a will after other nodes were asked about its client.
@@ -223,10 +221,10 @@ impl Shard {
         let epoch = entry.will_epoch;
         let event = self.presence.disconnected(event, closing);
         let held = last_event_key(&event.client);
-        let (elsewhere, forward) = (self.shared.cluster.clone(), self.shared.forward.clone());
+        let (cluster, forward) = (self.shared.cluster.clone(), self.shared.forward.clone());
         let withdraw = OnDelivered::patient(move |outcome| {
             if !(outcome.is_refusal() && forward.service() == Service::Refusing) {
-                elsewhere.withdraw(&held, epoch);
+                cluster.withdraw(&held, epoch);
             }
         });
         // With replicas, the other node keeps the event until all receivers have it.

@@ -190,8 +190,8 @@ impl<'a> SessionBuilder<'a> {
     /// Makes the complete session live, unless a later one exists. Returns its handle, the version of its routes, and a
     /// guard to hold until everything is in the store.
     pub(crate) fn activate(self) -> Option<(SessionHandle, u64, Option<Coming>)> {
-        let PartialSession { session, identity, record, sid, incoming, watermarks: marks, seen, .. } = self.session?;
-        let Self { epoch, last_seq: after, watermarks: page_marks, unfetched, is_in_batch, .. } = self;
+        let PartialSession { session, identity, record, sid, incoming, watermarks, seen, .. } = self.session?;
+        let Self { epoch, last_seq, watermarks: page_watermarks, unfetched, is_in_batch, .. } = self;
         let detached_at = record.detached_at.unwrap_or_default();
         let fetched = FetchedSession {
             session,
@@ -199,10 +199,10 @@ impl<'a> SessionBuilder<'a> {
             sid,
             epoch,
             detached_at,
-            last_seq: after,
-            watermarks: marks,
+            last_seq,
+            watermarks,
             seen,
-            page_watermarks: page_marks,
+            page_watermarks,
             unfetched,
             is_in_batch,
         };

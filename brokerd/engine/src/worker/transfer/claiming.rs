@@ -23,9 +23,9 @@ pub(crate) struct ActiveClaim {
 
 impl ActiveClaim {
     pub(crate) async fn request(shard: &Handle, claim: Claim, by: ClaimKind) -> (Self, Result<Grant, Refusal>) {
-        let (holder, is_clean, elsewhere) = (claim.holder, claim.clean_start, shard.borrow().shared().cluster.clone());
+        let (holder, is_clean, cluster) = (claim.holder, claim.clean_start, shard.borrow().shared().cluster.clone());
         let this = Self::begin(shard, claim.client_id.clone(), by);
-        let granted = elsewhere.claim(claim).await;
+        let granted = cluster.claim(claim).await;
         this.record_answer(granted.as_ref().ok().map(|grant| grant.epoch), holder);
         if is_clean && let Ok(grant) = &granted {
             shard.borrow_mut().takeovers_mut().record_clean_start(&this.client_id, grant.epoch);
@@ -34,9 +34,9 @@ impl ActiveClaim {
     }
 
     /// The caller asks the registrar, and then calls [`Self::record_answer`].
-    pub(crate) fn begin(shard: &Handle, client_id: Arc<str>, by: ClaimKind) -> Self {
-        let number = shard.borrow_mut().takeovers_mut().begin_claim(&client_id, by);
-        Self { shard: shard.clone(), client_id, kind: by, number, transfer: None }
+    pub(crate) fn begin(shard: &Handle, client_id: Arc<str>, kind: ClaimKind) -> Self {
+        let number = shard.borrow_mut().takeovers_mut().begin_claim(&client_id, kind);
+        Self { shard: shard.clone(), client_id, kind, number, transfer: None }
     }
 
     pub(crate) fn record_answer(&self, granted: Option<Epoch>, holder: Holder) {

@@ -112,12 +112,12 @@ impl Fetcher {
         fetch: Fetch,
         until: Instant,
     ) -> Result<MovingPage, TransferResult> {
-        let elsewhere = self.shard.borrow().shared().cluster.clone();
+        let cluster = self.shard.borrow().shared().cluster.clone();
         // A later page, or a busy node, shows that the session exists.
         let mut late =
             if fetch.is_head && fetch.offset == 0 { TransferResult::NoResponse } else { TransferResult::Unfinished };
         while Instant::now() < until && !self.must_abort() {
-            match elsewhere.fetch(node.to_owned(), fetch.clone()).await {
+            match cluster.fetch(node.to_owned(), fetch.clone()).await {
                 Some(Fetched::Page(page)) => return Ok(*page),
                 Some(Fetched::Busy) => {
                     late = TransferResult::Unfinished;

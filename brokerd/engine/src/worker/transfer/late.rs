@@ -22,12 +22,12 @@ impl Fetcher {
         until: Instant,
     ) -> bool {
         let unreachable = self.shard.borrow().shared().forward.unreachable(version);
-        let elsewhere = self.shard.borrow().shared().cluster.clone();
+        let cluster = self.shard.borrow().shared().cluster.clone();
         // Newer messages are in the queue already. They can be sorted only before the client gets them.
         let rest = async {
             loop {
                 match self.deliver_rest(node, session, &mut after, true, until).await {
-                    Err(TransferResult::Unfinished) if Instant::now() < until && elsewhere.hears(node) => {
+                    Err(TransferResult::Unfinished) if Instant::now() < until && cluster.hears(node) => {
                         sleep(BUSY_RETRY_DELAY).await
                     }
                     result => break result,
@@ -99,9 +99,9 @@ impl Fetcher {
             return tracing::warn!(%error, client = &*self.client_id, "a transferred session is not stored yet");
         }
         drop(incoming); // before the previous node deletes the session
-        let elsewhere = self.shard.borrow().shared().cluster.clone();
+        let cluster = self.shard.borrow().shared().cluster.clone();
         let (node, client_id, epoch) = (node.to_owned(), self.client_id.clone(), self.epoch);
         // The client does not wait for this.
-        drop(tokio::task::spawn_local(async move { elsewhere.collect(node, client_id, epoch).await }));
+        drop(tokio::task::spawn_local(async move { cluster.collect(node, client_id, epoch).await }));
     }
 }

@@ -97,21 +97,21 @@ impl Fetcher {
     /// Members answer a search at different times. A later claim may have moved the session to a member that had
     /// already answered, and the notification of that claim may be late.
     async fn is_last_claim(&self) -> bool {
-        let elsewhere = self.shard.borrow().shared().cluster.clone();
-        let Some(last) = elsewhere.last_grant(self.client_id.clone()).await else { return false };
+        let cluster = self.shard.borrow().shared().cluster.clone();
+        let Some(last) = cluster.last_grant(self.client_id.clone()).await else { return false };
         self.shard.borrow_mut().takeovers_mut().supersede(&self.client_id, last);
         last <= self.epoch
     }
 
     /// Waits for the node that has held up a search. Repeating the search meanwhile would keep all members busy.
     async fn await_answer(&self, node: String, until: Instant) {
-        let (elsewhere, began) = (self.shard.borrow().shared().cluster.clone(), Instant::now());
+        let (cluster, began) = (self.shard.borrow().shared().cluster.clone(), Instant::now());
         let head = Fetch { is_head: true, ..self.new_fetch(Fetch::NO_MESSAGE) };
         loop {
             sleep((began.elapsed() / 4).clamp(RETRY_DELAY, MAX_RETRY_DELAY)).await;
             if self.must_abort()
                 || Instant::now() >= until
-                || !matches!(elsewhere.fetch(node.clone(), head.clone()).await, None | Some(Fetched::Busy))
+                || !matches!(cluster.fetch(node.clone(), head.clone()).await, None | Some(Fetched::Busy))
             {
                 return;
             }
@@ -151,8 +151,8 @@ impl Fetcher {
         (version, after): (u64, u64),
         until: Instant,
     ) -> Option<()> {
-        let elsewhere = self.shard.borrow().shared().cluster.clone();
-        let barrier = async || (!self.must_abort() && elsewhere.barrier(node.to_owned()).await).then_some(());
+        let cluster = self.shard.borrow().shared().cluster.clone();
+        let barrier = async || (!self.must_abort() && cluster.barrier(node.to_owned()).await).then_some(());
         await_routes(&self.shard, version).await.then_some(())?;
         barrier().await?;
         let mut last = after;
@@ -171,15 +171,14 @@ impl Fetcher {
         session: SessionHandle,
         mut incoming: Option<store::Coming>,
     ) -> Option<Deletion> {
-        let elsewhere = self.shard.borrow().shared().cluster.clone();
+        let cluster = self.shard.borrow().shared().cluster.clone();
         let is_open =
             || self.shard.borrow().sessions().get(session).is_some_and(|entry| entry.move_state == MoveState::Complete);
         while is_open() && self.shard.borrow().shared().forward.service().is_serving() {
             let committed = self.shard.borrow_mut().when_committed();
             if with_timeout(&self.shard, committed).await.is_ok_and(|committed| committed == Ok(true)) {
                 incoming.take(); // an export finds the session on one of the nodes
-                if let Some(deletion) = elsewhere.ask_to_delete(node.clone(), self.client_id.clone(), self.epoch).await
-                {
+                if let Some(deletion) = cluster.ask_to_delete(node.clone(), self.client_id.clone(), self.epoch).await {
                     if is_open() {
                         self.shard.borrow_mut().end_move(session, deletion);
                     }

@@ -17,9 +17,9 @@ const RETRY_DELAY: Duration = Duration::from_secs(1);
 
 /// Asks the node until it has no messages left, or has no link.
 pub(crate) async fn fetch_all_late(shard: Handle, node: Arc<str>) {
-    let elsewhere = shard.borrow().shared().cluster.clone();
+    let cluster = shard.borrow().shared().cluster.clone();
     loop {
-        if !elsewhere.hears(&node) {
+        if !cluster.hears(&node) {
             return shard.borrow_mut().takeovers_mut().late_mut().forget(&node);
         }
         let apart = shard.borrow_mut().takeovers_mut().late_mut().begin_requests(&node);

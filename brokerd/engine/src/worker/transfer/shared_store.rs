@@ -86,9 +86,9 @@ pub(crate) async fn prepare(
 /// claimant, which may never have had the session. So all nodes are asked.
 async fn collect_late(shard: &Handle, client_id: &Arc<str>, grant: &Grant, version: u64) {
     await_routes(shard, version).await;
-    let (elsewhere, mut answers) = (shard.borrow().shared().cluster.clone(), JoinSet::new());
-    for node in grant.previous.iter().flat_map(|_| elsewhere.others()) {
-        let (elsewhere, client_id, epoch) = (elsewhere.clone(), client_id.clone(), grant.epoch);
+    let (cluster, mut answers) = (shard.borrow().shared().cluster.clone(), JoinSet::new());
+    for node in grant.previous.iter().flat_map(|_| cluster.others()) {
+        let (elsewhere, client_id, epoch) = (cluster.clone(), client_id.clone(), grant.epoch);
         answers.spawn_local(brokerd_base::boxed(async move { elsewhere.collect(node, client_id, epoch).await }));
     }
     while answers.join_next().await.is_some() {}
@@ -128,8 +128,8 @@ async fn claim_in_store(
                 shard.borrow_mut().drop_fenced_copy(&negotiated.client_id, grant.epoch);
                 shard.borrow().check_latest(&negotiated.client_id, grant.epoch)?;
                 claim.known = claim.known.max(Epoch(stored));
-                let elsewhere = shard.borrow().shared().cluster.clone();
-                let again = elsewhere.claim(claim.clone()).await.map_err(|_| fenced.clone())?;
+                let cluster = shard.borrow().shared().cluster.clone();
+                let again = cluster.claim(claim.clone()).await.map_err(|_| fenced.clone())?;
                 let previous = again.previous.or_else(|| grant.previous.take());
                 *grant = Grant { epoch: again.epoch, previous };
             }

@@ -31,8 +31,8 @@ pub(crate) async fn resolve_all(shard: Handle) {
 
 async fn resolve(shard: Handle, session: SessionHandle) {
     let Some(claim) = shard.borrow_mut().claim_for_departing(session) else { return };
-    let elsewhere = shard.borrow().shared().cluster.clone();
-    let is_settled = match elsewhere.is_outdated(&claim.client_id, claim.known).await {
+    let cluster = shard.borrow().shared().cluster.clone();
+    let is_settled = match cluster.is_outdated(&claim.client_id, claim.known).await {
         // The client has reconnected here meanwhile, so the later session may be this one.
         Some(true) if shard.borrow().sessions().get(session).is_some_and(|entry| entry.epoch != claim.known) => false,
         Some(true) => {

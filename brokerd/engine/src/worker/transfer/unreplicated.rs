@@ -198,14 +198,14 @@ impl Fetcher {
 
     /// The node with the latest session. With replicas, every member has to answer.
     pub(crate) async fn find_latest(&self) -> SearchResult {
-        let (elsewhere, needs_all) = {
+        let (cluster, needs_all) = {
             let shard = self.shard.borrow();
             (shard.shared().cluster.clone(), shard.service().is_replicated())
         };
         let head = Fetch { is_head: true, ..self.new_fetch(Fetch::NO_MESSAGE) };
         let mut asked = JoinSet::new();
-        for node in elsewhere.others() {
-            let (elsewhere, head) = (elsewhere.clone(), head.clone());
+        for node in cluster.others() {
+            let (elsewhere, head) = (cluster.clone(), head.clone());
             asked.spawn_local(async move { (elsewhere.fetch(node.clone(), head).await, node) });
         }
         let mut latest = None::<(Epoch, String)>;

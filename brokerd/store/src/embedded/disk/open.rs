@@ -46,7 +46,7 @@ impl Disk {
 
     fn open_with(
         settings: &DiskSettings,
-        room: Arc<DiskSpace>,
+        space: Arc<DiskSpace>,
         has_failed: bool,
         options: fn(&DiskSettings, Table) -> KeyspaceCreateOptions,
     ) -> Result<Self, StoreError> {
@@ -85,7 +85,7 @@ impl Disk {
             mark,
             written: last.into(),
             synced: last.into(),
-            space: room,
+            space,
             compaction: Compaction::default(),
             is_dead: false.into(),
             journals: 1.into(),

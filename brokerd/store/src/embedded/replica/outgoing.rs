@@ -174,11 +174,10 @@ impl Outgoing {
         let _replying = self.reply_lock.lock();
         let waiting = {
             let mut state = self.state.lock();
-            let copy = state.generation + 1;
-            let phase =
-                if is_on { Phase::Reading(Cursor { generation: copy, ..Cursor::default() }) } else { Phase::Off };
+            let generation = state.generation + 1;
+            let phase = if is_on { Phase::Reading(Cursor { generation, ..Cursor::default() }) } else { Phase::Off };
             self.is_on.store(is_on, Relaxed);
-            std::mem::replace(&mut *state, State::new(phase, copy)).waiting
+            std::mem::replace(&mut *state, State::new(phase, generation)).waiting
         };
         self.drained.notify_one();
         waiting.into_iter().for_each(|(_, reply)| reply(true));
@@ -318,13 +317,13 @@ impl Outgoing {
 }
 
 impl State {
-    fn new(phase: Phase, copy: u64) -> Self {
-        let (rows, cut, waiting) = (Vec::new(), (Bytes::new(), false), VecDeque::new());
+    fn new(phase: Phase, generation: u64) -> Self {
+        let (rows, sending, waiting) = (Vec::new(), (Bytes::new(), false), VecDeque::new());
         Self {
             phase,
-            generation: copy,
+            generation,
             rows,
-            sending: cut,
+            sending,
             is_sync_sent: false,
             is_sync_acked: false,
             written: 0,

@@ -35,8 +35,8 @@ impl<B> TeeBatch<B> {
 }
 
 impl<E: Engine> Tee<E> {
-    pub(in crate::embedded) const fn new(engine: E, copies: Arc<Outgoing>) -> Self {
-        Self { engine, outgoing: copies }
+    pub(in crate::embedded) const fn new(engine: E, outgoing: Arc<Outgoing>) -> Self {
+        Self { engine, outgoing }
     }
 
     /// Continues with the number of commits that the engine has stored.

@@ -47,16 +47,8 @@ pub(crate) struct Requester {
 
 impl Authorizer {
     pub(crate) fn new(policy: Arc<Policy>) -> Self {
-        let (publication, reviews, pending, successors) = <_>::default();
-        Self {
-            policy,
-            publish_verdict: publication,
-            operator_answers: None,
-            last_connection_id: 0,
-            reviews,
-            pending,
-            waiting_conns: successors,
-        }
+        let (publish_verdict, reviews, pending, waiting_conns) = <_>::default();
+        Self { policy, publish_verdict, operator_answers: None, last_connection_id: 0, reviews, pending, waiting_conns }
     }
 
     #[inline]

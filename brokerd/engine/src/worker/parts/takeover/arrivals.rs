@@ -48,15 +48,15 @@ impl Arrivals {
         &mut self.gaps
     }
 
-    pub(crate) fn begin(&mut self, session: SessionHandle, after: u64, serials: u32, is_collecting: bool) {
-        let (seen, marks, collected) = (DuplicateFilter::default(), Watermarks::default(), Vec::new());
+    pub(crate) fn begin(&mut self, session: SessionHandle, last_moved_seq: u64, serials: u32, is_collecting: bool) {
+        let (seen, watermarks, collected) = (DuplicateFilter::default(), Watermarks::default(), Vec::new());
         self.recent.insert(
             session,
             Arrival {
-                last_moved_seq: after,
+                last_moved_seq,
                 serials,
                 seen,
-                watermarks: marks,
+                watermarks,
                 is_collecting,
                 collected,
                 is_queue_seen: false,

@@ -71,7 +71,7 @@ impl Gaps {
         &mut self,
         node: NodeTag,
         session: SessionHandle,
-        marks: Watermarks,
+        watermarks: Watermarks,
         received: BTreeSet<MessageId>,
     ) -> bool {
         let count: usize = self.0.values().map(|source| source.gaps.len()).sum();
@@ -79,7 +79,7 @@ impl Gaps {
             return false;
         }
         let source = self.0.entry(node).or_default();
-        source.gaps.insert(session, Gap { watermarks: marks, received, since: Instant::now() });
+        source.gaps.insert(session, Gap { watermarks, received, since: Instant::now() });
         source.waiting.sessions.insert(session);
         source.is_unreachable = false; // until the next attempt
         true

@@ -164,15 +164,9 @@ impl Takeovers {
     }
 
     pub(crate) fn begin_departure(&mut self, client_id: &Arc<str>, now: Time) {
-        let (asked, takers, is_told, record) = (None, Vec::new(), false, Bytes::new());
-        let leaving = Departure {
-            since: now,
-            last_fetch: asked,
-            fetchers: takers,
-            search_epoch: Epoch::default(),
-            is_confirmed: is_told,
-            record,
-        };
+        let (last_fetch, fetchers, is_confirmed, record) = (None, Vec::new(), false, Bytes::new());
+        let leaving =
+            Departure { since: now, last_fetch, fetchers, search_epoch: Epoch::default(), is_confirmed, record };
         self.departures.insert(client_id.clone(), leaving);
     }
 

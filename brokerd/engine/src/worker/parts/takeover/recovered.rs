@@ -7,8 +7,8 @@ use mqtt::MessageId;
 use platform::hash::HashMap;
 use store::{Delayed, Receipts};
 
-use crate::worker::mailbox::worker_for_id;
 use crate::worker::parts::takeover::seen::{DuplicateFilter, InsertResult};
+use crate::worker::sessions::ids::worker_for_id;
 use crate::worker::sessions::table::SessionHandle;
 
 /// The clients that were connected when their node failed.
@@ -86,9 +86,9 @@ impl Recovered {
 
     /// Ends the view change. Returns the delayed messages and the interrupted clients that waited for its end.
     pub(crate) fn finish(&mut self, has_offline_store: bool) -> (Vec<Delayed>, Connected) {
-        let Self { sessions, newcomers, delayed, connected, mut recent, view_changes: changes } = std::mem::take(self);
+        let Self { sessions, newcomers, delayed, connected, mut recent, view_changes } = std::mem::take(self);
         recent.extend(sessions.iter().map(|(slot, one)| (*slot, one.handle)));
-        (self.recent, self.view_changes) = (recent, changes + 1);
+        (self.recent, self.view_changes) = (recent, view_changes + 1);
         if has_offline_store {
             self.newcomers = newcomers;
             self.newcomers.extend(sessions);

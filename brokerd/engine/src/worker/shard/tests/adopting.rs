@@ -1,7 +1,7 @@
 //! Sessions of a failed node in a shared store: which ones this node adopts.
 
 use brokerd_base::metrics::Metric;
-use brokerd_base::registry::{Boxed, Claim as Asked, ClusterRegistry, Epoch, Grant, LocalSessions, Loss, Refusal};
+use brokerd_base::registry::{Boxed, Claim as WireClaim, ClusterRegistry, Epoch, Grant, LocalSessions, Loss, Refusal};
 use store::{Batch, Claim, Op, SessionHead, Settings, Store};
 
 use super::moving::session;
@@ -42,7 +42,7 @@ fn returning_node_keeps_its_session() {
 struct SupersedingRegistry(std::sync::OnceLock<Workers>);
 
 impl ClusterRegistry for SupersedingRegistry {
-    fn claim(&self, claim: Asked) -> Boxed<'_, Result<Grant, Refusal>> {
+    fn claim(&self, claim: WireClaim) -> Boxed<'_, Result<Grant, Refusal>> {
         Box::pin(async move {
             let workers = self.0.get().expect("the workers");
             workers.superseded(&claim.client_id, Loss { epoch: Epoch(claim.known.0 + 2), ..Loss::default() }).await;
@@ -69,7 +69,7 @@ fn session_moved_during_adoption_departs() {
 struct LoserRegistry(parking_lot::Mutex<std::collections::BTreeSet<String>>);
 
 impl ClusterRegistry for LoserRegistry {
-    fn claim(&self, _: Asked) -> Boxed<'_, Result<Grant, Refusal>> {
+    fn claim(&self, _: WireClaim) -> Boxed<'_, Result<Grant, Refusal>> {
         Box::pin(async { Ok(Grant { epoch: Epoch(9), previous: Some("loser".into()) }) })
     }
     fn release(&self, _: &Arc<str>, _: Epoch) {}

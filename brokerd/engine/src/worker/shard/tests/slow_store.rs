@@ -25,9 +25,9 @@ pub(super) struct SlowBackend {
 }
 
 impl SlowBackend {
-    pub(super) fn new(may: Arc<Semaphore>) -> Self {
+    pub(super) fn new(permits: Arc<Semaphore>) -> Self {
         let pages = Arc::new(Semaphore::new(Semaphore::MAX_PERMITS));
-        Self { inner: store::memory(), permits: may, pages, link: Arc::default() }
+        Self { inner: store::memory(), permits, pages, link: Arc::default() }
     }
 }
 

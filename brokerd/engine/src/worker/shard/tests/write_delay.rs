@@ -20,9 +20,10 @@ struct Fixture {
 
 impl Fixture {
     fn new() -> Self {
-        let may = Arc::new(Semaphore::new(1));
-        let store = Arc::new(Store::embedded(Arc::new(SlowBackend::new(may.clone())), Settings::default()).unwrap());
-        let scene = Self { node: Node::with_store(store.clone()), store, permits: may };
+        let permits = Arc::new(Semaphore::new(1));
+        let store =
+            Arc::new(Store::embedded(Arc::new(SlowBackend::new(permits.clone())), Settings::default()).unwrap());
+        let scene = Self { node: Node::with_store(store.clone()), store, permits };
         scene.set_delay(FOREVER);
         scene
     }

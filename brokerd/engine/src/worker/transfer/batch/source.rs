@@ -103,9 +103,9 @@ impl Workers {
 
     /// Like [`Self::give`], for many sessions. Returns how many have moved. Do not cancel this.
     pub async fn give_batch(&self, sessions: Vec<Owned>, to: &str) -> u64 {
-        let elsewhere =
+        let cluster =
             self.call(0, |shard| shard.reaches_all_peers().then(|| shard.shared().cluster.clone())).await.flatten();
-        let Some(peers) = elsewhere.as_ref().and_then(|elsewhere| elsewhere.batches()) else { return 0 };
+        let Some(peers) = cluster.as_ref().and_then(|elsewhere| elsewhere.batches()) else { return 0 };
         let results = peers.offer(to.to_owned(), sessions.clone()).await;
         self.call_sharded(
             sessions.into_iter().zip(results.clone()).collect(),

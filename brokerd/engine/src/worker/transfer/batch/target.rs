@@ -38,9 +38,9 @@ struct BatchMove {
 }
 
 pub(crate) async fn take_batch(shard: Handle, from: String, offered: Vec<Owned>) -> Vec<Moved> {
-    let (mut results, elsewhere) = (vec![Moved::No; offered.len()], shard.borrow().shared().cluster.clone());
+    let (mut results, cluster) = (vec![Moved::No; offered.len()], shard.borrow().shared().cluster.clone());
     let can_take = shard.borrow().shared().forward.service().is_serving() && shard.borrow().reaches_all_peers();
-    let Some(peers) = elsewhere.batches().filter(|_| can_take && shard.borrow_mut().store_refusal().is_none()) else {
+    let Some(peers) = cluster.batches().filter(|_| can_take && shard.borrow_mut().store_refusal().is_none()) else {
         return results;
     };
     let Ok(in_progress) = queue::admit(&shard, Instant::now() + PAGE_TIMEOUT).await else { return results };
@@ -58,7 +58,7 @@ pub(crate) async fn take_batch(shard: Handle, from: String, offered: Vec<Owned>)
         }
     }
     if !granted.is_empty() {
-        let (shard, elsewhere, is_replicated) = (shard.clone(), elsewhere.clone(), in_progress.is_replicated);
+        let (shard, elsewhere, is_replicated) = (shard.clone(), cluster.clone(), in_progress.is_replicated);
         BatchMove { shard, cluster: elsewhere, from, is_replicated, arrived: Vec::new() }.run(peers, granted).await;
     }
     for ((place, claiming), grant) in claims.into_iter().zip(grants) {
@@ -175,10 +175,11 @@ impl BatchMove {
         let is_stored = assemble::commit(&shard, shared.store.as_deref(), ops).await.is_ok();
         for (owned, sid, building) in built {
             let building = building.filter(|_| is_stored && self.is_latest(&owned));
-            if let Some((after, Some((session, routes, incoming)))) = building.map(|it| (it.last_seq(), it.activate()))
+            if let Some((last_seq, Some((session, routes, incoming)))) =
+                building.map(|it| (it.last_seq(), it.activate()))
             {
                 version = version.max(routes);
-                self.arrived.push(ArrivedSession { owned, session, last_seq: after, incoming });
+                self.arrived.push(ArrivedSession { owned, session, last_seq, incoming });
             } else if let Some(sid) = sid {
                 shard.borrow_mut().push_op(Op::DropSession { sid, epoch: owned.epoch.0 });
             }

@@ -136,9 +136,9 @@ fn message(number: u64, text: &str) -> SharedMessage {
     message_to("t", number, text)
 }
 
-fn message_to(topic: &str, number: u64, text: &str) -> SharedMessage {
+fn message_to(topic: &str, sequence: u64, text: &str) -> SharedMessage {
     let mut message = Message::new(topic, &[], text.as_bytes());
-    (message.qos, message.id) = (Q1, MessageId { origin: 9, worker: 0, sequence: number });
+    (message.qos, message.id) = (Q1, MessageId { origin: 9, worker: 0, sequence });
     Arc::new(message)
 }
 
