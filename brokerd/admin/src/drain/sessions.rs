@@ -1,6 +1,6 @@
 //! Moves offline sessions to other nodes.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -42,17 +42,42 @@ struct Transfer {
     moved: u64,
 }
 
+/// For each node: in how many passes in a row it has accepted no session.
+#[derive(Default)]
+struct Refusals(BTreeMap<String, u32>);
+
+impl Refusals {
+    fn record(&mut self, pass: &[Transfer]) {
+        for node in pass.iter().map(|one| &one.node).collect::<BTreeSet<_>>() {
+            let refusals = self.0.entry(node.clone()).or_default();
+            *refusals = if moved_to(pass, node) == 0 { *refusals + 1 } else { 0 };
+            if *refusals == 1 {
+                tracing::info!(peer = %node, "a node has accepted none of the offered sessions");
+            }
+        }
+    }
+
+    /// A node gets a second offer, because it refuses for a few seconds after one of its links has reopened.
+    fn excludes(&self, node: &str) -> bool {
+        self.0.get(node).is_some_and(|refusals| *refusals > 1)
+    }
+}
+
+fn moved_to(pass: &[Transfer], node: &str) -> u64 {
+    pass.iter().filter(|one| one.node == node).map(|one| one.moved).sum()
+}
+
 impl Drain {
     /// Moves offline sessions as `order` specifies. Sessions that no node accepts stay on this node.
     pub(super) async fn move_sessions(&self, order: &Order) {
         let Some(peers) = &self.0.parts.sessions else { return };
-        let (mut planned, mut refusing, mut failures, mut is_confirmed) = (order.quotas.clone(), Vec::new(), 0, true);
-        let mut timeouts = 0;
+        let (mut planned, mut refusals) = (order.quotas.clone(), Refusals::default());
+        let (mut failures, mut timeouts, mut is_confirmed) = (0, 0, true);
         while failures < MAX_FAILED_PASSES && !peers.others().is_empty() {
             let quotas = if order.is_rebalance() {
                 planned.clone()
             } else {
-                self.even_quotas(order, peers.others(), &refusing).await
+                self.even_quotas(order, peers.others(), &refusals).await
             };
             if quotas.is_empty() {
                 return;
@@ -68,13 +93,9 @@ impl Drain {
                 rate: order.session_rate,
             };
             let given = self.run_pass(peers, quotas.into(), mode).await;
-            let moved_to = |node: &str| given.iter().filter(|one| one.node == node).map(|one| one.moved).sum::<u64>();
-            planned.iter_mut().for_each(|(node, quota)| *quota = quota.saturating_sub(moved_to(node)));
+            planned.iter_mut().for_each(|(node, quota)| *quota = quota.saturating_sub(moved_to(&given, node)));
             planned.retain(|(_, quota)| *quota > 0);
-            refusing.extend(given.iter().filter(|one| one.moved == 0).map(|one| one.node.clone()));
-            refusing.sort();
-            refusing.dedup();
-            refusing.retain(|node| moved_to(node) == 0);
+            refusals.record(&given);
             if given.iter().any(|one| one.moved > 0) || peers.is_paused() {
                 failures = 0;
                 continue;
@@ -93,11 +114,11 @@ impl Drain {
         }
     }
 
-    /// Equal shares for the permitted nodes. A node that has refused sessions gets a share only if all have refused.
-    async fn even_quotas(&self, order: &Order, mut nodes: Vec<String>, refusing: &[String]) -> Quotas {
+    /// Equal shares for the permitted nodes. An excluded node gets a share only if all are excluded.
+    async fn even_quotas(&self, order: &Order, mut nodes: Vec<String>, refusals: &Refusals) -> Quotas {
         nodes.retain(|node| order.permits(node));
-        if nodes.iter().any(|node| !refusing.contains(node)) {
-            nodes.retain(|node| !refusing.contains(node));
+        if nodes.iter().any(|node| !refusals.excludes(node)) {
+            nodes.retain(|node| !refusals.excludes(node));
         }
         // Otherwise a single session would always be offered to the same node.
         let first = platform::random() as usize % nodes.len().max(1);
@@ -189,5 +210,22 @@ impl Drain {
     pub(super) fn count_moved(&self, moved: u64) -> u64 {
         self.0.progress.lock().handed_over += moved;
         moved
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn node_is_excluded_after_two_refused_passes_in_a_row() {
+        let transfer = |node: &str, moved| Transfer { node: node.to_owned(), offered: 100, moved };
+        let mut refusals = Refusals::default();
+        refusals.record(&[transfer("a", 0), transfer("a", 0), transfer("b", 0), transfer("c", 0), transfer("c", 1)]);
+        assert_eq!(["a", "b", "c"].map(|node| refusals.excludes(node)), [false; 3]);
+        refusals.record(&[transfer("a", 0), transfer("b", 1), transfer("c", 0)]);
+        assert_eq!(["a", "b", "c"].map(|node| refusals.excludes(node)), [true, false, false]);
+        refusals.record(&[transfer("b", 0)]);
+        assert_eq!(["a", "b"].map(|node| refusals.excludes(node)), [true, false]);
     }
 }
