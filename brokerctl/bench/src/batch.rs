@@ -61,7 +61,7 @@ pub(crate) struct Batch<'a> {
     pub(crate) timeout: Duration,
 }
 
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(crate) struct BatchResult {
     /// From the scheduled time of a connection to its CONNACK.
     pub(crate) connect: Durations,
@@ -137,8 +137,7 @@ impl Batch<'_> {
                 break;
             }
             let wait = Duration::from_nanos(wait.min(50_000_000));
-            let turned = fleet.turn(wait, &mut |key, event, out| round.handle_event(key, event, out));
-            turned.map_err(|error| Failure::Failed(format!("epoll: {error}")))?;
+            fleet.turn(wait, &mut |key, event, out| round.handle_event(key, event, out))?;
             if let Some(failure) = round.failure.take() {
                 return Err(failure);
             }
@@ -161,9 +160,7 @@ impl<'a, 'b> Runner<'a, 'b> {
     fn new(batch: &'a Batch<'b>, script: &'a mut dyn Script) -> Self {
         let from = now();
         let receive_max = if batch.disconnects { vec![] } else { vec![u16::MAX; batch.count] };
-        let connect = Durations::new();
-        let result =
-            BatchResult { connect, done: 0, failed: 0, timed_out: 0, from, to: from, p99_done_at: from, receive_max };
+        let result = BatchResult { from, to: from, p99_done_at: from, receive_max, ..BatchResult::default() };
         let (slots, free, to_retry) = (vec![], vec![], vec![]);
         Self { batch, script, slots, free, to_retry, opened: 0, active: 0, result, failure: None }
     }
@@ -212,10 +209,7 @@ impl<'a, 'b> Runner<'a, 'b> {
     fn open_one(&mut self, fleet: &mut Fleet, number: usize, since: u64) -> Result<(), Failure> {
         let slot = match self.free.pop() {
             Some(slot) => slot,
-            None if self.batch.disconnects => {
-                self.slots.push(Slot { phase: Phase::Free, number, since, last_seen: since });
-                self.slots.len() - 1
-            }
+            None if self.batch.disconnects => self.slots.len(),
             // Connections that stay open use their own number as slot.
             None => number - self.batch.first,
         };
@@ -224,8 +218,7 @@ impl<'a, 'b> Runner<'a, 'b> {
         }
         let dial = &self.batch.dialers[slot % self.batch.dialers.len()];
         let client = dial.open(number, &format!("{}{number:08}", self.batch.ids), self.batch.keep)?;
-        let added = fleet.add(self.batch.base + slot, client);
-        added.map_err(|error| Failure::Failed(format!("a connection cannot be watched: {error}")))?;
+        fleet.add(self.batch.base + slot, client)?;
         self.slots[slot] = Slot { phase: Phase::Opening, number, since, last_seen: now() };
         self.active += 1;
         Ok(())

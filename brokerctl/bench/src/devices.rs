@@ -7,7 +7,6 @@ use super::dial::{Dialer, SessionMode};
 use super::fleet::{Event, Fleet};
 use super::histogram::Durations;
 use super::process::now;
-use super::scenario::subscriptions::acknowledge;
 use super::target::Target;
 use super::template::{Stamp, topic};
 use super::wire::{self, Packet};
@@ -100,9 +99,9 @@ impl Devices {
             lost_sessions: 0,
             commands: HashSet::new(),
             duplicates: 0,
-            suback: Durations::new(),
-            command: Durations::new(),
-            reconnect: Durations::new(),
+            suback: Durations::default(),
+            command: Durations::default(),
+            reconnect: Durations::default(),
         }
     }
 
@@ -117,11 +116,10 @@ impl Devices {
         {
             self.open(fleet, at)?;
         }
-        let turned = fleet.turn(POLL_INTERVAL, &mut |at, event, out| match event {
+        fleet.turn(POLL_INTERVAL, &mut |at, event, out| match event {
             Event::Packet(packet) => self.handle_packet(at, packet, out),
             Event::Closed(_) => self.handle_close(at),
-        });
-        turned.map_err(|error| Failure::Failed(format!("epoll: {error}")))?;
+        })?;
         if time.saturating_sub(self.last_sweep) > self.timeout / 4 {
             self.last_sweep = time;
             self.close_timed_out(fleet, time);
@@ -140,10 +138,7 @@ impl Devices {
         self.connecting += 1;
         let client = self.dial.open(at / targets * targets + target, &topic(&self.name, number), self.keep);
         match client {
-            Ok(client) => {
-                let added = fleet.add(at, client);
-                added.map_err(|error| Failure::Failed(format!("a connection cannot be watched: {error}")))
-            }
+            Ok(client) => fleet.add(at, client),
             Err(Failure::Unreachable(_)) if device.lost_at > 0 => {
                 self.handle_close(at); // its node may be down
                 Ok(())
@@ -175,7 +170,7 @@ impl Devices {
                         self.duplicates += 1;
                     }
                 }
-                acknowledge(packet, version, out);
+                packet.acknowledge(version, out);
             }
             _ => {} // a refusal: the broker closes the connection, or the device gives up
         }

@@ -8,6 +8,7 @@ use rustix::fd::OwnedFd;
 
 use super::client::Client;
 use super::wire::Packet;
+use crate::failure::Failure;
 
 #[derive(Debug)]
 pub(crate) enum Event<'a> {
@@ -33,8 +34,8 @@ pub(crate) struct Fleet {
 }
 
 impl Fleet {
-    pub(crate) fn new() -> io::Result<Self> {
-        let epoll = epoll::create(epoll::CreateFlags::CLOEXEC)?;
+    pub(crate) fn new() -> Result<Self, Failure> {
+        let epoll = epoll::create(epoll::CreateFlags::CLOEXEC).map_err(epoll_failed)?;
         let scratch = vec![0; 256 * 1024];
         Ok(Self {
             epoll,
@@ -46,9 +47,10 @@ impl Fleet {
         })
     }
 
-    pub(crate) fn add(&mut self, number: usize, client: Client) -> io::Result<()> {
+    pub(crate) fn add(&mut self, number: usize, client: Client) -> Result<(), Failure> {
         let flags = epoll::EventFlags::IN | epoll::EventFlags::OUT | epoll::EventFlags::RDHUP | epoll::EventFlags::ET;
-        epoll::add(&self.epoll, client.socket(), epoll::EventData::new_u64(number as u64), flags)?;
+        epoll::add(&self.epoll, client.socket(), epoll::EventData::new_u64(number as u64), flags)
+            .map_err(|error| Failure::Failed(format!("a connection cannot be watched: {error}")))?;
         if self.clients.len() <= number {
             self.clients.resize_with(number + 1, || None);
         }
@@ -93,25 +95,24 @@ impl Fleet {
         }
     }
 
-    /// Waits up to `timeout` for events, reads the ready sockets and writes the answers. Returns the number of events.
+    /// Waits up to `timeout` for events, reads the ready sockets and writes the answers.
     pub(crate) fn turn(
         &mut self,
         timeout: Duration,
         each: &mut impl FnMut(usize, Event<'_>, &mut Vec<u8>),
-    ) -> io::Result<usize> {
-        let timeout = Timespec::try_from(timeout).map_err(io::Error::other)?;
+    ) -> Result<(), Failure> {
+        let timeout = Timespec::try_from(timeout).map_err(epoll_failed)?;
         self.events.clear();
         match epoll::wait(&self.epoll, rustix::buffer::spare_capacity(&mut self.events), Some(&timeout)) {
-            Err(rustix::io::Errno::INTR) => return Ok(0),
-            waited => waited?,
+            Err(rustix::io::Errno::INTR) => return Ok(()),
+            waited => waited.map_err(epoll_failed)?,
         };
         let events = std::mem::take(&mut self.events);
         for event in &events {
             self.handle_event(event.data.u64() as usize, event.flags, each);
         }
-        let count = events.len();
         self.events = events;
-        Ok(count)
+        Ok(())
     }
 
     fn handle_event(
@@ -139,4 +140,8 @@ impl Fleet {
         self.close(number);
         each(number, Event::Closed(why), &mut vec![]);
     }
+}
+
+fn epoll_failed(error: impl std::fmt::Display) -> Failure {
+    Failure::Failed(format!("epoll: {error}"))
 }

@@ -10,11 +10,13 @@ pub(crate) const PERCENTILES: [(&str, f64); 5] =
 #[derive(Clone, Debug)]
 pub(crate) struct Durations(Option<Histogram<u64>>);
 
-impl Durations {
-    pub(crate) fn new() -> Self {
+impl Default for Durations {
+    fn default() -> Self {
         Self(Histogram::new_with_bounds(1, MAX_VALUE, 3).ok())
     }
+}
 
+impl Durations {
     pub(crate) fn record(&mut self, nanoseconds: u64) {
         if let Some(histogram) = &mut self.0 {
             histogram.saturating_record(nanoseconds.max(1));

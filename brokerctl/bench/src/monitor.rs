@@ -12,7 +12,6 @@ pub(crate) struct Monitor {
     barrier: Barrier,
     connected: AtomicUsize,
     is_failed: AtomicBool,
-    start: AtomicU64,
     at_start: OnceLock<Sample>,
     sent: AtomicU64,
     done: AtomicU64,
@@ -37,7 +36,6 @@ impl Monitor {
             barrier: Barrier::new(threads),
             connected: AtomicUsize::new(0),
             is_failed: AtomicBool::new(false),
-            start: AtomicU64::new(0),
             at_start: OnceLock::new(),
             sent: AtomicU64::new(0),
             done: AtomicU64::new(0),
@@ -59,17 +57,15 @@ impl Monitor {
             self.is_failed.store(true, Release);
         }
         if self.barrier.wait().is_leader() {
-            let sample = self.at_start.get_or_init(|| self.sample());
-            self.start.store(sample.time, Release);
+            self.at_start.get_or_init(|| self.sample());
         }
         self.barrier.wait();
-        (!self.is_failed.load(Acquire)).then(|| self.start.load(Acquire))
+        if self.is_failed.load(Acquire) { None } else { self.at_start.get().map(|sample| sample.time) }
     }
 
     /// The start time and the first sample, once the threads start.
     pub(crate) fn start(&self) -> Option<(u64, Sample)> {
-        let sample = self.at_start.get()?;
-        Some((self.start.load(Acquire), *sample)).filter(|(start, _)| *start > 0)
+        self.at_start.get().map(|sample| (sample.time, *sample))
     }
 
     pub(crate) fn add_progress(&self, sent: u64, done: u64) {

@@ -42,6 +42,11 @@ impl Broker {
         (!self.pids.is_empty()).then(|| self.pids.iter().map(|pid| cpu_of(*pid)).sum())
     }
 
+    /// The CPU time since an earlier result of [`Self::cpu`].
+    pub(crate) fn cpu_since(&self, before: Option<u64>) -> Option<u64> {
+        Some(self.cpu()?.saturating_sub(before?))
+    }
+
     pub(crate) fn memory(&self) -> Option<Memory> {
         let each = self.pids.iter().filter_map(|pid| memory_of(*pid));
         each.reduce(|one, other| Memory {

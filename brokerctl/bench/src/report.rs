@@ -31,6 +31,12 @@ impl Report {
         self.with_float(name, count as f64 * 1e9 / nanoseconds.max(1) as f64)
     }
 
+    /// Adds the broker's CPU time for each of `count` items in microseconds, if it was measured.
+    pub(crate) fn with_cpu(self, name: &str, nanoseconds: Option<u64>, count: u64) -> Self {
+        let Some(nanoseconds) = nanoseconds else { return self };
+        self.with_float(name, nanoseconds as f64 / 1000.0 / count.max(1) as f64)
+    }
+
     /// Adds percentiles in microseconds, unless nothing was recorded.
     pub(crate) fn with_percentiles(mut self, name: &str, durations: &Durations) -> Self {
         if durations.count() == 0 {

@@ -27,7 +27,8 @@ pub(crate) struct Subscribing<'a> {
 
 impl<'a> Subscribing<'a> {
     pub(crate) fn new(version: Version, qos: u8, first: usize, filters: &'a Filters<'a>) -> Self {
-        Self { version, qos, filters, first, requests: vec![], durations: Durations::new(), subscribed: 0, refused: 0 }
+        let durations = Durations::default();
+        Self { version, qos, filters, first, requests: vec![], durations, subscribed: 0, refused: 0 }
     }
 
     fn subscribe_next(&mut self, number: usize, out: &mut Vec<u8>) -> Next {

@@ -102,14 +102,12 @@ impl TargetArgs {
         let version = self.version();
         let tls = self.tls_options(false)?;
         let (sources, keep_alive) = (self.source.clone(), self.keep_alive);
-        let dial =
-            |targets| Dialer { targets, sources: sources.clone(), version, keep_alive, login: None, tls: tls.clone() };
-        let login = self.login()?;
-        let dial = |targets| Dialer { login: login.clone(), ..dial(targets) };
+        let any = Dialer { targets: targets.clone(), sources, version, keep_alive, login: self.login()?, tls };
+        let dial = |targets| Dialer { targets, ..any.clone() };
         Ok(Target {
             publish_to: dial(or_all(resolve(&self.pub_target)?)),
             subscribe_at: dial(or_all(resolve(&self.sub_target)?)),
-            any: dial(targets.clone()),
+            any,
             pids: self.pid.clone(),
             threads: self.threads.into(),
             name: self.name.clone().unwrap_or_else(|| name.to_owned()),

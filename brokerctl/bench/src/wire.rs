@@ -53,6 +53,12 @@ pub(crate) fn subscribe(out: &mut Vec<u8>, version: Version, id: u16, filters: &
     write_packet(out, 0x82, &body);
 }
 
+/// PUBACK, PUBREC, PUBREL or PUBCOMP, by its first byte.
+pub(crate) fn ack(out: &mut Vec<u8>, first: u8, id: u16) {
+    out.extend([first, 2]);
+    out.extend(id.to_be_bytes());
+}
+
 fn write_packet(out: &mut Vec<u8>, first: u8, body: &[u8]) {
     out.push(first);
     let mut length = body.len();
@@ -95,6 +101,15 @@ fn read_varint(bytes: &[u8]) -> Result<Option<(usize, usize)>, &'static str> {
     Err("a length of more than four bytes")
 }
 
+fn read_u16(bytes: &[u8]) -> Option<u16> {
+    bytes.first_chunk().copied().map(u16::from_be_bytes)
+}
+
+fn skip_properties(bytes: &[u8], version: Version) -> Option<&[u8]> {
+    let (length, width) = if version == Version::V5 { read_varint(bytes).ok()?? } else { (0, 0) };
+    bytes.get(width + length..)
+}
+
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Packet<'a> {
     pub(crate) first: u8,
@@ -109,13 +124,23 @@ pub(crate) struct Publish<'a> {
     pub(crate) payload: &'a [u8],
 }
 
+impl Publish<'_> {
+    pub(crate) fn acknowledge(self, out: &mut Vec<u8>) {
+        match self.qos {
+            0 => {}
+            1 => ack(out, 0x40, self.id),
+            _ => ack(out, 0x50, self.id),
+        }
+    }
+}
+
 impl<'a> Packet<'a> {
     pub(crate) const fn kind(self) -> u8 {
         self.first >> 4
     }
 
     pub(crate) fn id(self) -> Option<u16> {
-        Some(u16::from_be_bytes([*self.body.first()?, *self.body.get(1)?]))
+        read_u16(self.body)
     }
 
     /// The reason code of CONNACK or of an acknowledgement. Success if it is absent.
@@ -135,14 +160,19 @@ impl<'a> Packet<'a> {
         let mut rest = self.body.get(2 + topic..)?;
         let mut id = 0;
         if qos > 0 {
-            id = u16::from_be_bytes([*rest.first()?, *rest.get(1)?]);
+            id = read_u16(rest)?;
             rest = rest.get(2..)?;
         }
-        if version == Version::V5 {
-            let (length, width) = read_varint(rest).ok()??;
-            rest = rest.get(width + length..)?;
+        Some(Publish { qos, id, payload: skip_properties(rest, version)? })
+    }
+
+    /// Answers a PUBLISH or a PUBREL, and ignores other packets.
+    pub(crate) fn acknowledge(self, version: Version, out: &mut Vec<u8>) {
+        match (self.kind(), self.publish(version)) {
+            (3, Some(publish)) => publish.acknowledge(out),
+            (6, _) => ack(out, 0x70, self.id().unwrap_or(0)),
+            _ => {}
         }
-        Some(Publish { qos, id, payload: rest })
     }
 
     pub(crate) fn receive_maximum(self, version: Version) -> u16 {
@@ -151,11 +181,7 @@ impl<'a> Packet<'a> {
     }
 
     pub(crate) fn refused_count(self, version: Version) -> Option<usize> {
-        let mut codes = self.body.get(2..)?;
-        if version == Version::V5 {
-            let (length, width) = read_varint(codes).ok()??;
-            codes = codes.get(width + length..)?;
-        }
+        let codes = skip_properties(self.body.get(2..)?, version)?;
         Some(codes.iter().filter(|code| **code >= 0x80).count())
     }
 }
@@ -164,19 +190,18 @@ impl<'a> Packet<'a> {
 fn receive_maximum(section: &[u8]) -> Option<u16> {
     let (length, width) = read_varint(section).ok()??;
     let mut rest = section.get(width..width + length)?;
-    let two = |bytes: &[u8]| Some(u16::from_be_bytes([*bytes.first()?, *bytes.get(1)?]));
     loop {
         let (id, value) = rest.split_first()?;
         let skip = match id {
-            0x21 => return two(value),
+            0x21 => return read_u16(value),
             0x24 | 0x25 | 0x28..=0x2a => 1,
             0x13 | 0x22 => 2,
             0x11 | 0x27 => 4,
             0x26 => {
-                let name = 2 + usize::from(two(value)?);
-                name + 2 + usize::from(two(value.get(name..)?)?)
+                let name = 2 + usize::from(read_u16(value)?);
+                name + 2 + usize::from(read_u16(value.get(name..)?)?)
             }
-            _ => 2 + usize::from(two(value)?),
+            _ => 2 + usize::from(read_u16(value)?),
         };
         rest = value.get(skip..)?;
     }

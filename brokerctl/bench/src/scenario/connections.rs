@@ -5,9 +5,10 @@ use std::time::Duration;
 use clap::Args;
 use files::durations::duration;
 
-use super::steps::{fleet, settle};
+use super::steps::settle;
 use crate::batch::{Batch, BatchResult, ConnectOnly};
 use crate::failure::Failure;
+use crate::fleet::Fleet;
 use crate::process::{Broker, raise_fd_limit};
 use crate::progress::Progress;
 use crate::report::Report;
@@ -65,19 +66,16 @@ fn add_connect_stats(report: Report, visited: &BatchResult) -> Report {
 impl Conn {
     pub(crate) fn run(&self, place: &Target) -> Result<Report, Failure> {
         raise_fd_limit(self.connections as usize)?;
-        let (broker, mut fleet, mut progress) = (Broker::new(&place.pids)?, fleet()?, Progress::new());
+        let (broker, mut fleet, mut progress) = (Broker::new(&place.pids)?, Fleet::new()?, Progress::new());
         let (dials, ids, all) = (std::slice::from_ref(&place.any), format!("{}-", place.name), self.connections);
         let visits =
             Batch { rate: self.rate, window: self.window as usize, ..place.batch(dials, &ids, 0, all as usize) };
         let before = broker.cpu();
         let mut tick = |done| progress.draw("connections", done as u64, all.into());
         let visited = visits.run(&mut fleet, &mut ConnectOnly, &mut tick)?.ensure_complete()?;
-        let cpu = broker.cpu().zip(before).map(|(after, before)| after.saturating_sub(before));
+        let cpu = broker.cpu_since(before);
         let report = add_connect_stats(Report::new("conn").with("connections", all), &visited);
-        Ok(match cpu {
-            Some(cpu) => report.with_float("cpu_us_per_connection", cpu as f64 / 1000.0 / f64::from(all)),
-            None => report,
-        })
+        Ok(report.with_cpu("cpu_us_per_connection", cpu, all.into()))
     }
 }
 
@@ -86,7 +84,7 @@ impl Idle {
         /// Connections opened before measuring, so that the broker's one-time allocations do not count.
         const WARM_UP: usize = 100;
         raise_fd_limit(self.connections as usize)?;
-        let (broker, mut fleet, mut progress) = (Broker::new(&place.pids)?, fleet()?, Progress::new());
+        let (broker, mut fleet, mut progress) = (Broker::new(&place.pids)?, Fleet::new()?, Progress::new());
         let dials = std::slice::from_ref(&place.any);
         let memory =
             || broker.memory().ok_or_else(|| Failure::Usage("give --pid to measure the broker's memory".into()));
@@ -103,7 +101,7 @@ impl Idle {
         let mut broken = settle(&mut fleet, self.rest)?;
         let (after, cpu) = (memory()?, broker.cpu());
         broken += settle(&mut fleet, self.rest)?;
-        let idle = broker.cpu().zip(cpu).map_or(0, |(after, before)| after.saturating_sub(before));
+        let idle = broker.cpu_since(cpu).unwrap_or(0);
         fleet.close_all();
         settle(&mut fleet, self.rest)?;
         let gone = memory()?;
@@ -123,7 +121,7 @@ impl Storm {
     pub(crate) fn run(&self, place: &Target) -> Result<Report, Failure> {
         // The old connections are closed before the new ones open, so the limit need not cover both.
         raise_fd_limit(self.connections as usize)?;
-        let (broker, mut fleet, mut progress) = (Broker::new(&place.pids)?, fleet()?, Progress::new());
+        let (broker, mut fleet, mut progress) = (Broker::new(&place.pids)?, Fleet::new()?, Progress::new());
         let (dials, ids, all) = (std::slice::from_ref(&place.any), format!("{}-", place.name), self.connections);
         let mut tick = |done| progress.draw("connections", done as u64, all.into());
         let visits = place.batch(dials, &ids, 0, all as usize);
@@ -133,16 +131,13 @@ impl Storm {
         let mut tick = |done| progress.draw("back", done as u64, all.into());
         let visits = Batch { window: all as usize, retries: true, ..visits };
         let visited = visits.run(&mut fleet, &mut ConnectOnly, &mut tick)?;
-        let cpu = broker.cpu().zip(before).map(|(after, before)| after.saturating_sub(before));
+        let cpu = broker.cpu_since(before);
         let nearly_all = (visited.p99_done_at - visited.from) as f64 / 1e6;
         let report = add_connect_stats(Report::new("storm").with("connections", all), &visited)
             .with_float("back_99_percent_ms", nearly_all)
             .with_float("back_all_ms", visited.elapsed() as f64 / 1e6)
             .with("attempts_that_failed", visited.failed)
             .with_fault("never_back", (all as usize - visited.done) as u64, true);
-        Ok(match cpu {
-            Some(cpu) => report.with_float("cpu_us_per_connection", cpu as f64 / 1000.0 / f64::from(all)),
-            None => report,
-        })
+        Ok(report.with_cpu("cpu_us_per_connection", cpu, all.into()))
     }
 }

@@ -4,7 +4,7 @@ use mqtt::Version;
 
 use crate::batch::{Next, Script};
 use crate::template::Stamp;
-use crate::wire::Packet;
+use crate::wire::{self, Packet};
 
 pub(crate) struct Draining<'a> {
     version: Version,
@@ -52,7 +52,7 @@ impl Script for Draining<'_> {
             self.received.resize(number + 1, vec![]);
             self.unreleased.resize(number + 1, 0);
         }
-        self.lost_sessions += u64::from(connack.body.first() != Some(&1));
+        self.lost_sessions += u64::from(!connack.has_session());
         self.next(number)
     }
 
@@ -60,22 +60,12 @@ impl Script for Draining<'_> {
         match (packet.kind(), packet.publish(self.version)) {
             (3, Some(publish)) => {
                 self.record(number, publish.payload);
-                match publish.qos {
-                    0 => {}
-                    1 => out.extend([0x40, 2]),
-                    _ => {
-                        self.unreleased[number] += 1;
-                        out.extend([0x50, 2]);
-                    }
-                }
-                if publish.qos > 0 {
-                    out.extend(publish.id.to_be_bytes());
-                }
+                self.unreleased[number] += u32::from(publish.qos > 1);
+                publish.acknowledge(out);
             }
             (6, _) => {
                 self.unreleased[number] = self.unreleased[number].saturating_sub(1);
-                out.extend([0x70, 2]);
-                out.extend(packet.id().unwrap_or(0).to_be_bytes());
+                wire::ack(out, 0x70, packet.id().unwrap_or(0));
             }
             _ => {}
         }

@@ -5,7 +5,6 @@ use std::time::Duration;
 use clap::Args;
 use files::durations::duration;
 
-use super::steps::fleet;
 use crate::batch::{Batch, BatchResult, ConnectOnly};
 use crate::dial::Dialer;
 use crate::failure::Failure;
@@ -87,27 +86,24 @@ impl PaceArgs {
             None => progress.draw("of the time", now() - start, nanoseconds(self.duration)),
         };
         let visited = visits.run(fleet, &mut ConnectOnly, &mut tick)?.ensure_complete()?;
-        let cpu = broker.cpu().zip(before).map(|(after, before)| after.saturating_sub(before));
+        let cpu = broker.cpu_since(before);
         Ok((visited, cpu))
     }
 }
 
 fn report(scenario: &str, window: u32, (visited, cpu): &(BatchResult, Option<u64>)) -> Report {
-    let report = Report::new(scenario)
+    Report::new(scenario)
         .with("window", window)
         .with_float("seconds", visited.elapsed() as f64 / 1e9)
         .with("connections", visited.done)
         .with_rate("connections_per_s", visited.done as u64, visited.elapsed())
-        .with_percentiles("connect", &visited.connect);
-    match cpu {
-        Some(cpu) => report.with_float("cpu_us_per_connection", *cpu as f64 / 1000.0 / visited.done.max(1) as f64),
-        None => report,
-    }
+        .with_percentiles("connect", &visited.connect)
+        .with_cpu("cpu_us_per_connection", *cpu, visited.done as u64)
 }
 
 impl Churn {
     pub(crate) fn run(&self, place: &Target) -> Result<Report, Failure> {
-        let done = self.pace.churn(place, std::slice::from_ref(&place.any), &mut fleet()?)?;
+        let done = self.pace.churn(place, std::slice::from_ref(&place.any), &mut Fleet::new()?)?;
         Ok(report("churn", self.pace.window, &done))
     }
 }
@@ -120,7 +116,7 @@ impl Tls {
         // A session ticket is used only once, so each slot in the window has its own TLS configuration.
         let dial = |_| Ok(Dialer { tls: self.place.tls_options(self.resume)?, ..place.any.clone() });
         let dials = (0..self.pace.window).map(dial).collect::<Result<Vec<_>, Failure>>()?;
-        let mut fleet = fleet()?;
+        let mut fleet = Fleet::new()?;
         let done = self.pace.churn(place, &dials, &mut fleet)?;
         let handshakes = fleet.handshakes();
         Ok(report("tls", self.pace.window, &done)

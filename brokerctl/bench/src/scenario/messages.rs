@@ -8,8 +8,6 @@ use crate::report::Report;
 use crate::target::{Target, TargetArgs};
 use crate::traffic::{Filter, Filters, Plan, run, summary};
 
-type Parties = (u32, u32, Filters);
-
 /// Publish without subscribers; measure the message rate and PUBACK latency
 #[derive(Args, Clone, Debug)]
 #[command(after_help = "Example: brokerctl bench pub --publishers 10 --qos 1 --window 100 --duration 10s")]
@@ -130,8 +128,7 @@ impl P2p {
     }
 
     pub(crate) fn run_as(&self, scenario: &'static str, place: &Target) -> Result<Report, Failure> {
-        let parties: Parties = (self.pairs, self.pairs, Filters::Paired(self.filter));
-        let mut plan = self.load.plan(scenario, place, parties);
+        let mut plan = self.load.plan(scenario, place, (self.pairs, self.pairs, Filters::Paired(self.filter)));
         plan.topics = self.pairs.saturating_mul(self.topics);
         if plan.topics > MAX_TOPICS {
             return Err(Failure::Usage(format!("pairs times topics is over {MAX_TOPICS}: use fewer")));
@@ -142,21 +139,18 @@ impl P2p {
 
 impl Fanout {
     pub(crate) fn run(&self, place: &Target) -> Result<Report, Failure> {
-        let parties: Parties = (self.publishers, self.subscribers, Filters::Each);
-        run_plan(&self.load.plan("fanout", place, parties), place)
+        run_plan(&self.load.plan("fanout", place, (self.publishers, self.subscribers, Filters::Each)), place)
     }
 }
 
 impl Fanin {
     pub(crate) fn run(&self, place: &Target) -> Result<Report, Failure> {
-        let parties: Parties = (self.publishers, self.subscribers, Filters::All);
-        run_plan(&self.load.plan("fanin", place, parties), place)
+        run_plan(&self.load.plan("fanin", place, (self.publishers, self.subscribers, Filters::All)), place)
     }
 }
 
 impl Shared {
     pub(crate) fn run(&self, place: &Target) -> Result<Report, Failure> {
-        let parties: Parties = (self.publishers, self.subscribers, Filters::Shared);
-        run_plan(&self.load.plan("shared", place, parties), place)
+        run_plan(&self.load.plan("shared", place, (self.publishers, self.subscribers, Filters::Shared)), place)
     }
 }

@@ -10,7 +10,6 @@ use crate::batch::{Batch, BatchResult, ConnectOnly, Script};
 use crate::dial::SessionMode;
 use crate::failure::Failure;
 use crate::fleet::Fleet;
-use crate::histogram::Durations;
 use crate::process::{Broker, raise_fd_limit};
 use crate::progress::Progress;
 use crate::report::Report;
@@ -123,8 +122,7 @@ impl Sessions {
         what: &str,
     ) -> Result<BatchResult, Failure> {
         raise_fd_limit(self.connections as usize)?;
-        let fleet = Fleet::new();
-        let mut fleet = fleet.map_err(|error| Failure::Failed(format!("epoll: {error}")))?;
+        let mut fleet = Fleet::new()?;
         let (dials, ids) = (std::slice::from_ref(&place.subscribe_at), format!("{}-session-", place.name));
         let (all, mut progress) = (self.sessions as usize, Progress::new());
         let visits =
@@ -210,10 +208,8 @@ impl Drain {
         let mut errand = Draining::new(place.any.version, &share);
         let before = broker.cpu();
         let visited = sessions.run_script(place, SessionMode::Persistent, &mut errand, "sessions drained")?;
-        let cpu = broker.cpu().zip(before).map(|(after, before)| after.saturating_sub(before));
-        let mut waited = Durations::new();
-        waited.add(&visited.connect);
-        let mut report = Report::new("offline drain")
+        let cpu = broker.cpu_since(before);
+        Ok(Report::new("offline drain")
             .with("mqtt", if place.any.version == Version::V5 { "5" } else { "3.1.1" })
             .with("sessions", sessions.sessions)
             .with("connections", sessions.connections)
@@ -224,11 +220,7 @@ impl Drain {
             .with_fault("duplicates", errand.duplicates, sessions.qos == 2)
             .with_fault("out_of_order", errand.out_of_order, true)
             .with_fault("sessions_not_there", errand.lost_sessions, true)
-            .with_percentiles("connect", &waited);
-        if let Some(cpu) = cpu {
-            let each = cpu as f64 / 1000.0 / errand.delivered.max(1) as f64;
-            report = report.with_float("cpu_us_per_delivery", each);
-        }
-        Ok(report)
+            .with_percentiles("connect", &visited.connect)
+            .with_cpu("cpu_us_per_delivery", cpu, errand.delivered))
     }
 }

@@ -3,11 +3,10 @@
 use clap::Args;
 use mqtt::Version;
 
-use super::steps::fleet;
-use super::subscriptions::acknowledge;
 use crate::batch::{Batch, Next, Script};
 use crate::dial::SessionMode;
 use crate::failure::Failure;
+use crate::fleet::Fleet;
 use crate::histogram::Durations;
 use crate::process::{Broker, now, raise_fd_limit};
 use crate::progress::Progress;
@@ -66,7 +65,7 @@ impl Script for Receiving {
     }
 
     fn on_packet(&mut self, number: usize, packet: Packet<'_>, out: &mut Vec<u8>) -> Next {
-        acknowledge(packet, self.version, out);
+        packet.acknowledge(self.version, out);
         let publish = packet.publish(self.version).filter(|_| packet.kind() == 3);
         let (since, had, count) = &mut self.received[number];
         if let Some(stamp) = publish.and_then(|publish| Stamp::read(publish.payload)) {
@@ -131,16 +130,16 @@ impl Retained {
             received: vec![],
             delivered: 0,
             duplicates: 0,
-            durations: Durations::new(),
+            durations: Durations::default(),
         };
-        let (mut fleet, mut progress) = (fleet()?, Progress::new());
+        let (mut fleet, mut progress) = (Fleet::new()?, Progress::new());
         let (dials, ids) = (std::slice::from_ref(&place.subscribe_at), format!("{}-sub-", place.name));
         let count = self.subscribers as usize;
         let visits = Batch { disconnects: true, window: count, ..place.batch(dials, &ids, 0, count) };
         let before = broker.cpu();
         let mut tick = |done| progress.draw("subscribers", done as u64, count as u64);
         let visited = visits.run(&mut fleet, &mut asking, &mut tick)?;
-        let cpu = broker.cpu().zip(before).map(|(after, before)| after.saturating_sub(before));
+        let cpu = broker.cpu_since(before);
         let report = report
             .with("askers", self.subscribers)
             .with("delivered", asking.delivered)
@@ -148,16 +147,12 @@ impl Retained {
             .with_fault("lost", all.saturating_sub(asking.delivered), true)
             .with_fault("duplicates", asking.duplicates, true)
             .with_percentiles("all_received", &asking.durations);
-        let each = |cpu: u64| cpu as f64 / 1000.0 / asking.delivered.max(1) as f64;
-        Ok(match cpu {
-            Some(cpu) => report.with_float("cpu_us_per_delivery", each(cpu)),
-            None => report,
-        })
+        Ok(report.with_cpu("cpu_us_per_delivery", cpu, asking.delivered))
     }
 
     /// An empty payload deletes a retained message.
     fn clear(&self, place: &Target) -> Result<(), Failure> {
-        let (mut fleet, ids) = (fleet()?, format!("{}-clear-", place.name));
+        let (mut fleet, ids) = (Fleet::new()?, format!("{}-clear-", place.name));
         let mut clearing =
             Clearing { version: place.any.version, prefix: &place.name, next: 0, messages: self.messages };
         let dials = std::slice::from_ref(&place.publish_to);

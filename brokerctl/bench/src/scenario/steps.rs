@@ -5,20 +5,15 @@ use crate::fleet::{Event, Fleet};
 use crate::process::now;
 use crate::traffic::pause;
 
-pub(super) fn fleet() -> Result<Fleet, Failure> {
-    Fleet::new().map_err(|error| Failure::Failed(format!("epoll: {error}")))
-}
-
 /// Gives the broker's memory `time` to settle, because no event reports that. Returns the number of connections that
 /// broke meanwhile.
 pub(super) fn settle(fleet: &mut Fleet, time: std::time::Duration) -> Result<u64, Failure> {
     let (until, mut broken) = (now() + time.as_nanos() as u64, 0);
     while now() < until {
         let left = std::time::Duration::from_nanos(until.saturating_sub(now()));
-        let turned = fleet.turn(left, &mut |_, event, _| {
+        fleet.turn(left, &mut |_, event, _| {
             broken += u64::from(matches!(event, Event::Closed(_)));
-        });
-        turned.map_err(|error| Failure::Failed(format!("epoll: {error}")))?;
+        })?;
         if fleet.open_count() == 0 {
             pause(std::time::Duration::from_nanos(until.saturating_sub(now())));
         }

@@ -5,7 +5,7 @@ use std::time::Duration;
 use clap::Args;
 use files::durations::duration;
 
-use super::steps::{fleet, settle};
+use super::steps::settle;
 use crate::batch::Batch;
 use crate::failure::Failure;
 use crate::fleet::{Event, Fleet};
@@ -14,7 +14,6 @@ use crate::progress::Progress;
 use crate::report::Report;
 use crate::subscribing::Subscribing;
 use crate::target::{Target, TargetArgs};
-use crate::wire::Packet;
 
 /// Subscribe; measure SUBACK latency and memory per subscription
 #[derive(Args, Clone, Debug)]
@@ -58,7 +57,7 @@ pub struct Sub {
 impl Sub {
     pub(crate) fn run(&self, place: &Target) -> Result<Report, Failure> {
         raise_fd_limit(self.connections as usize)?;
-        let (broker, mut fleet, mut progress) = (Broker::new(&place.pids)?, fleet()?, Progress::new());
+        let (broker, mut fleet, mut progress) = (Broker::new(&place.pids)?, Fleet::new()?, Progress::new());
         let (dials, ids) = (std::slice::from_ref(&place.subscribe_at), format!("{}-sub-", place.name));
         let filters = |number: usize, round: usize| self.filters_of(&place.name, number, round);
         let mut errand = Subscribing::new(place.any.version, self.qos, 0, &filters);
@@ -102,7 +101,7 @@ impl Sub {
         let until = start + time.as_nanos() as u64;
         while now() < until {
             let left = Duration::from_nanos(until.saturating_sub(now()).min(100_000_000));
-            let turned = fleet.turn(left, &mut |_, event, out| match event {
+            fleet.turn(left, &mut |_, event, out| match event {
                 Event::Closed(_) => broken += 1,
                 Event::Packet(packet) => {
                     messages += u64::from(packet.kind() == 3);
@@ -110,10 +109,9 @@ impl Sub {
                         .publish(version)
                         .filter(|_| packet.kind() == 3)
                         .map_or(0, |one| one.payload.len() as u64);
-                    acknowledge(packet, version, out);
+                    packet.acknowledge(version, out);
                 }
-            });
-            turned.map_err(|error| Failure::Failed(format!("epoll: {error}")))?;
+            })?;
         }
         let elapsed = now() - start;
         Ok(report
@@ -122,14 +120,4 @@ impl Sub {
             .with_rate("payload_bytes_per_s", bytes, elapsed)
             .with_fault("broken_connections", broken, true))
     }
-}
-
-pub(crate) fn acknowledge(packet: Packet<'_>, version: mqtt::Version, out: &mut Vec<u8>) {
-    let (first, id) = match (packet.kind(), packet.publish(version)) {
-        (3, Some(publish)) if publish.qos > 0 => (if publish.qos == 1 { 0x40 } else { 0x50 }, publish.id),
-        (6, _) => (0x70, packet.id().unwrap_or(0)),
-        _ => return,
-    };
-    out.extend([first, 2]);
-    out.extend(id.to_be_bytes());
 }

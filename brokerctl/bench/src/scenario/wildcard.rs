@@ -1,8 +1,9 @@
 use clap::Args;
 
-use super::steps::{fleet, settle};
+use super::steps::settle;
 use crate::batch::Batch;
 use crate::failure::Failure;
+use crate::fleet::Fleet;
 use crate::process::{Broker, raise_fd_limit};
 use crate::progress::Progress;
 use crate::report::Report;
@@ -31,7 +32,7 @@ pub struct Wildcard {
 impl Wildcard {
     pub(crate) fn run(&self, place: &Target) -> Result<Report, Failure> {
         raise_fd_limit((self.holders + 2 * self.p2p.pairs) as usize)?;
-        let (broker, mut fleet, mut progress) = (Broker::new(&place.pids)?, fleet()?, Progress::new());
+        let (broker, mut fleet, mut progress) = (Broker::new(&place.pids)?, Fleet::new()?, Progress::new());
         let (dials, ids) = (std::slice::from_ref(&place.subscribe_at), format!("{}-hold-", place.name));
         let (held, holders) = (self.held as usize, self.holders as usize);
         let filters = |number: usize, round: usize| {

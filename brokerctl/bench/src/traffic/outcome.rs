@@ -3,7 +3,7 @@
 use crate::histogram::Durations;
 
 /// Counts cover all messages, durations only the measured ones.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Default)]
 pub(crate) struct Outcome {
     pub(crate) sent: u64,
     /// Messages with their final acknowledgement: PUBACK or PUBCOMP.
@@ -32,27 +32,6 @@ pub(crate) struct Outcome {
 }
 
 impl Outcome {
-    pub(crate) fn new() -> Self {
-        let (latency, ack) = (Durations::new(), Durations::new());
-        Self {
-            sent: 0,
-            acknowledged: 0,
-            refused: 0,
-            unacked: 0,
-            delivered: 0,
-            duplicates: 0,
-            out_of_order: 0,
-            lost: 0,
-            foreign: 0,
-            broken: 0,
-            unsent: 0,
-            latency,
-            ack,
-            max_send_delay: 0,
-            last_event: 0,
-        }
-    }
-
     pub(crate) fn add(&mut self, other: &Self) {
         self.sent += other.sent;
         self.acknowledged += other.acknowledged;

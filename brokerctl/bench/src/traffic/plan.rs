@@ -1,5 +1,7 @@
 //! The traffic pattern between publishers and subscribers. The scenarios differ in this plan only.
 
+use std::ops::Range;
+
 use clap::ValueEnum;
 use mqtt::{Qos, Version};
 
@@ -106,6 +108,14 @@ impl Plan {
     /// Whether threads can run independent sets of publishers and subscribers.
     pub(crate) fn is_divisible(&self) -> bool {
         self.subscribers == 0 || (matches!(self.filters, Filters::Paired(_)) && self.subscribers == self.publishers)
+    }
+
+    /// The send times that are measured, for a run that begins at `start`.
+    pub(crate) const fn measured_range(&self, start: u64) -> Range<u64> {
+        match self.until {
+            Until::Count(_) => start..u64::MAX,
+            Until::Time { warm_up, measured } => start + warm_up..start + warm_up + measured,
+        }
     }
 
     pub(crate) fn partition(&self, index: usize, threads: usize) -> Partition {

@@ -5,7 +5,7 @@ use std::collections::VecDeque;
 /// Packet identifiers start at 1.
 const MAX_ID: u64 = 65_535;
 
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Default)]
 pub(crate) struct Publisher {
     /// Messages sent so far. Also the next sequence number.
     pub(crate) sent: u64,
@@ -25,11 +25,8 @@ pub(crate) struct Publisher {
 
 impl Publisher {
     /// `limit` is the broker's Receive Maximum.
-    pub(crate) const fn new(limit: u16) -> Self {
-        let unacked = VecDeque::new();
-        let receive_max = limit as u64;
-        let (is_open, is_scheduled) = (true, false);
-        Self { sent: 0, due: 0, acknowledged: 0, delivered: 0, unacked, oldest: 0, receive_max, is_open, is_scheduled }
+    pub(crate) fn new(limit: u16) -> Self {
+        Self { receive_max: limit.into(), is_open: true, ..Self::default() }
     }
 
     pub(crate) const fn id(number: u64) -> u16 {

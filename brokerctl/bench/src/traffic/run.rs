@@ -1,6 +1,5 @@
 //! Runs a plan: starts the threads together and samples their progress.
 
-use std::ops::Range;
 use std::time::Duration;
 
 use super::outcome::Outcome;
@@ -43,7 +42,7 @@ pub(crate) fn run(plan: &Plan, place: &Target) -> Result<RunResult, Failure> {
     std::thread::scope(|scope| {
         let handles: Vec<_> = (0..threads).map(|index| scope.spawn(move || work(index))).collect();
         let seen = collect_samples(plan, &watch, threads);
-        let mut outcome = Outcome::new();
+        let mut outcome = Outcome::default();
         for handle in handles {
             let done = handle.join().map_err(|_| Failure::Failed("a thread of the load failed".into()))?;
             outcome.add(&done?);
@@ -55,15 +54,14 @@ pub(crate) fn run(plan: &Plan, place: &Target) -> Result<RunResult, Failure> {
 
 fn run_thread(plan: &Plan, place: &Target, share: Partition, monitor: &Monitor) -> Result<Outcome, Failure> {
     let attached = Fleet::new()
-        .map_err(|error| Failure::Failed(format!("epoll: {error}")))
         .and_then(|mut fleet| connect_all(plan, place, share, monitor, &mut fleet).map(|limits| (fleet, limits)));
     let start = monitor.wait_for_start(attached.is_ok());
     let (mut fleet, limits) = attached?;
     let Some(start) = start else {
-        return Ok(Outcome::new()); // the failed thread reports the reason
+        return Ok(Outcome::default()); // the failed thread reports the reason
     };
     let shard = Shard { plan, share, timeout: place.timeout, monitor };
-    shard.run(&mut fleet, &limits, start).map_err(Failure::Failed)
+    shard.run(&mut fleet, &limits, start)
 }
 
 /// Connects subscribers, then publishers. Returns the Receive Maximum for each publisher.
@@ -74,30 +72,29 @@ fn connect_all(
     watch: &Monitor,
     fleet: &mut Fleet,
 ) -> Result<Vec<u16>, Failure> {
-    let (filters, mut attached) = (|number, round| plan.filters_of(number, round), 0);
-    let mut tick = |done: usize| {
-        watch.add_connected(done.saturating_sub(attached));
-        attached = done;
+    let filters = |number, round| plan.filters_of(number, round);
+    // Each batch counts from 0.
+    let new_tick = || {
+        let mut attached = 0;
+        move |done: usize| {
+            watch.add_connected(done.saturating_sub(attached));
+            attached = done;
+        }
     };
     let first = share.first_subscriber;
     let mut errand = Subscribing::new(plan.version, plan.qos as u8, first, &filters);
     let dials = std::slice::from_ref(&plan.subscribe_at);
     let ids = format!("{}-sub-", place.name);
     let visits = Batch { keep: plan.keep, ..place.batch(dials, &ids, first, share.subscribers) };
-    visits.run(fleet, &mut errand, &mut tick)?.ensure_complete()?;
+    visits.run(fleet, &mut errand, &mut new_tick())?.ensure_complete()?;
     if errand.refused > 0 {
         return Err(Failure::Unauthorised(format!("{} filters were refused in SUBACK", errand.refused)));
     }
-    attached = 0;
-    let mut tick = |done: usize| {
-        watch.add_connected(done.saturating_sub(attached));
-        attached = done;
-    };
     let dials = std::slice::from_ref(&plan.publish_to);
     let ids = format!("{}-pub-", place.name);
     let visits = place.batch(dials, &ids, share.first_publisher, share.publishers);
     let visited =
-        Batch { base: share.subscribers, ..visits }.run(fleet, &mut ConnectOnly, &mut tick)?.ensure_complete()?;
+        Batch { base: share.subscribers, ..visits }.run(fleet, &mut ConnectOnly, &mut new_tick())?.ensure_complete()?;
     Ok(visited.receive_max)
 }
 
@@ -113,7 +110,7 @@ fn collect_samples(plan: &Plan, watch: &Monitor, threads: usize) -> Option<Sampl
             progress.draw("connecting", watch.connected() as u64, all as u64);
             continue;
         };
-        let measured = measured_range(plan, start);
+        let measured = plan.measured_range(start);
         let time = now();
         if from.is_none() && measured.start <= start {
             from = Some(at_start);
@@ -135,13 +132,6 @@ fn collect_samples(plan: &Plan, watch: &Monitor, threads: usize) -> Option<Sampl
     let (start, at_start) = watch.start()?;
     let to = to.unwrap_or_else(|| watch.sample());
     Some((start, from.unwrap_or(at_start), to, series))
-}
-
-const fn measured_range(plan: &Plan, start: u64) -> Range<u64> {
-    match plan.until {
-        Until::Count(_) => start..u64::MAX,
-        Until::Time { warm_up, measured } => start + warm_up..start + warm_up + measured,
-    }
 }
 
 pub(crate) fn pause(time: Duration) {

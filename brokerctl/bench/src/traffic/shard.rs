@@ -8,6 +8,7 @@ use super::outcome::Outcome;
 use super::plan::{Pace, Partition, Plan, Until};
 use super::publisher::Publisher;
 use super::state::Traffic;
+use crate::failure::Failure;
 use crate::fleet::Fleet;
 use crate::monitor::Monitor;
 use crate::process::now;
@@ -27,15 +28,16 @@ pub(crate) struct Shard<'a> {
 
 impl Shard<'_> {
     /// Sends and receives, then waits for messages in flight.
-    pub(crate) fn run(&self, fleet: &mut Fleet, limits: &[u16], start: u64) -> Result<Outcome, String> {
-        let mut traffic = Traffic::new(self.plan, self.share, limits, start);
-        let mut template = self.template();
+    pub(crate) fn run(&self, fleet: &mut Fleet, limits: &[u16], start: u64) -> Result<Outcome, Failure> {
+        let plan = self.plan;
+        let mut traffic = Traffic::new(plan, self.share, limits, start);
+        let mut template = Template::new(plan.version, &plan.prefix, plan.qos, plan.retain, plan.size);
         let mut told = (0, 0);
         let (mut heard, mut count) = (now(), 0);
         loop {
             let time = now();
             let wait = self.send(fleet, &mut traffic, &mut template, time);
-            let is_sending = time < traffic.times.end && !self.is_all_sent(&traffic);
+            let is_sending = time < traffic.measured.end && !self.is_all_sent(&traffic);
             let quiet = time.saturating_sub(heard);
             let patience = if !is_sending && traffic.is_settled() { LINGER } else { self.timeout.as_nanos() as u64 };
             if quiet > patience && (!is_sending || matches!(self.plan.until, Until::Count(_))) {
@@ -43,9 +45,7 @@ impl Shard<'_> {
             }
             traffic.clock.0 = usize::MAX;
             let wait = if is_sending { wait.min(50_000_000) } else { 10_000_000 };
-            let turned =
-                fleet.turn(Duration::from_nanos(wait), &mut |key, event, out| traffic.handle_event(key, event, out));
-            turned.map_err(|error| format!("epoll: {error}"))?;
+            fleet.turn(Duration::from_nanos(wait), &mut |key, event, out| traffic.handle_event(key, event, out))?;
             let answers = traffic.outcome.delivered + traffic.outcome.acknowledged + traffic.outcome.duplicates;
             if answers != count || (is_sending && traffic.is_settled()) {
                 (heard, count) = (time, answers);
@@ -56,11 +56,6 @@ impl Shard<'_> {
             }
         }
         Ok(traffic.finish())
-    }
-
-    fn template(&self) -> Template {
-        let plan = self.plan;
-        Template::new(plan.version, &plan.prefix, plan.qos, plan.retain, plan.size)
     }
 
     fn is_disconnected(&self, traffic: &Traffic, fleet: &Fleet) -> bool {
@@ -85,7 +80,7 @@ impl Shard<'_> {
 
     /// Sends due messages. Returns the nanoseconds until the next one is due.
     fn send(&self, fleet: &mut Fleet, traffic: &mut Traffic, template: &mut Template, time: u64) -> u64 {
-        let end = traffic.times.end;
+        let end = traffic.measured.end;
         if time >= end && std::mem::replace(&mut traffic.is_over, true) {
             return u64::MAX;
         }
@@ -111,7 +106,7 @@ impl Shard<'_> {
     /// Marks the messages that the rate requires by now as due, round-robin over the publishers.
     fn mark_due(&self, traffic: &mut Traffic, rate: u64, time: u64) -> u64 {
         let publishers = traffic.publishers.len() as u64;
-        let elapsed = time.saturating_sub(traffic.times.start);
+        let elapsed = time.saturating_sub(traffic.start);
         let due = self.due(rate, elapsed).min(traffic.total);
         while traffic.due < due {
             let index = (traffic.due % publishers) as usize;
@@ -119,7 +114,7 @@ impl Shard<'_> {
             traffic.schedule(index);
             traffic.due += 1;
         }
-        (traffic.times.start + self.send_time(rate, due)).saturating_sub(now())
+        (traffic.start + self.send_time(rate, due)).saturating_sub(now())
     }
 
     /// Messages of this partition that are due after `elapsed` nanoseconds. [`Self::send_time`] is the inverse.
@@ -143,9 +138,7 @@ impl Shard<'_> {
         let before = publisher.sent;
         while self.may_send(publisher, traffic.fan_out) && client.unwritten() < MAX_UNWRITTEN {
             let intended = match self.plan.pace {
-                Pace::Rate(rate) => {
-                    traffic.times.start + self.send_time(rate, publisher.sent * publishers + index as u64)
-                }
+                Pace::Rate(rate) => traffic.start + self.send_time(rate, publisher.sent * publishers + index as u64),
                 Pace::Window(_) => time,
             };
             let stamp = Stamp { time: intended, publisher: number as u32, sequence: publisher.sent as u32 };

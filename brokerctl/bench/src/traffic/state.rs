@@ -1,24 +1,17 @@
 //! The state of one thread's partition: publishers, deliveries and counts. Sends only acknowledgements.
 
+use std::ops::Range;
+
 use mqtt::Qos;
 
 use super::deliveries::{Deliveries, Delivery};
 use super::outcome::Outcome;
-use super::plan::{Pace, Partition, Plan, Until};
+use super::plan::{Pace, Partition, Plan};
 use super::publisher::Publisher;
 use crate::fleet::Event;
 use crate::process::now;
 use crate::template::Stamp;
-use crate::wire::Packet;
-
-/// In nanoseconds of the monotonic clock.
-#[derive(Clone, Copy, Debug)]
-pub(super) struct Times {
-    pub(super) start: u64,
-    pub(super) measured_from: u64,
-    pub(super) measured_to: u64,
-    pub(super) end: u64,
-}
+use crate::wire::{self, Packet};
 
 pub(super) struct Traffic {
     pub(super) version: mqtt::Version,
@@ -27,7 +20,10 @@ pub(super) struct Traffic {
     pub(super) qos: Qos,
     pub(super) publishers: Vec<Publisher>,
     pub(super) deliveries: Deliveries,
-    pub(super) times: Times,
+    /// In nanoseconds of the monotonic clock.
+    pub(super) start: u64,
+    /// The send times that are measured. Sending ends with them.
+    pub(super) measured: Range<u64>,
     /// Messages due so far (open loop), and messages in total.
     pub(super) due: u64,
     pub(super) total: u64,
@@ -42,13 +38,6 @@ pub(super) struct Traffic {
 impl Traffic {
     /// `limits` holds the Receive Maximum for each publisher.
     pub(super) fn new(plan: &Plan, share: Partition, limits: &[u16], start: u64) -> Self {
-        let times = match plan.until {
-            Until::Count(_) => Times { start, measured_from: start, measured_to: u64::MAX, end: u64::MAX },
-            Until::Time { warm_up, measured } => {
-                let (measured_from, end) = (start + warm_up, start + warm_up + measured);
-                Times { start, measured_from, measured_to: end, end }
-            }
-        };
         let mut publishers: Vec<_> = limits.iter().map(|limit| Publisher::new(*limit)).collect();
         let mut total = 0_u64;
         for (index, publisher) in publishers.iter_mut().enumerate() {
@@ -63,11 +52,12 @@ impl Traffic {
             qos: plan.qos,
             publishers,
             deliveries: Deliveries::new(plan, &share),
-            times,
+            start,
+            measured: plan.measured_range(start),
             due: 0,
             total,
             is_over: false,
-            outcome: Outcome::new(),
+            outcome: Outcome::default(),
             scheduled: vec![],
             clock: (usize::MAX, 0),
         };
@@ -108,7 +98,7 @@ impl Traffic {
         let Some(id) = packet.id() else { return };
         let is_refused = packet.reason() >= 0x80;
         match packet.kind() {
-            5 if !is_refused => return reply(out, 0x62, id),
+            5 if !is_refused => return wire::ack(out, 0x62, id),
             4 | 5 | 7 => {}
             _ => return,
         }
@@ -120,7 +110,7 @@ impl Traffic {
         if is_refused {
             self.outcome.refused += 1;
             publisher.delivered += self.fan_out; // a refused message has no deliveries
-        } else if self.is_measured(intended) {
+        } else if self.measured.contains(&intended) {
             self.outcome.ack.record(time.saturating_sub(intended));
         }
         self.schedule(index);
@@ -129,14 +119,10 @@ impl Traffic {
     /// Handles a packet for a subscriber.
     fn handle_delivery(&mut self, key: usize, packet: Packet<'_>, out: &mut Vec<u8>) {
         if packet.kind() == 6 {
-            return packet.id().map_or((), |id| reply(out, 0x70, id));
+            return packet.id().map_or((), |id| wire::ack(out, 0x70, id));
         }
         let Some(publish) = packet.publish(self.version).filter(|_| packet.kind() == 3) else { return };
-        match publish.qos {
-            0 => {}
-            1 => reply(out, 0x40, publish.id),
-            _ => reply(out, 0x50, publish.id),
-        }
+        publish.acknowledge(out);
         let time = self.time(key);
         let Some(stamp) = Stamp::read(publish.payload) else {
             self.outcome.foreign += 1;
@@ -151,16 +137,12 @@ impl Traffic {
                 self.outcome.delivered += 1;
                 self.outcome.last_event = time;
                 self.publishers[index].delivered += 1;
-                if self.is_measured(stamp.time) {
+                if self.measured.contains(&stamp.time) {
                     self.outcome.latency.record(time.saturating_sub(stamp.time));
                 }
                 self.schedule(index);
             }
         }
-    }
-
-    const fn is_measured(&self, intended: u64) -> bool {
-        intended >= self.times.measured_from && intended < self.times.measured_to
     }
 
     pub(super) fn is_settled(&self) -> bool {
@@ -180,9 +162,4 @@ impl Traffic {
         outcome.lost = expected.saturating_sub(outcome.delivered);
         self.outcome
     }
-}
-
-fn reply(out: &mut Vec<u8>, first: u8, id: u16) {
-    out.extend([first, 2]);
-    out.extend(id.to_be_bytes());
 }
