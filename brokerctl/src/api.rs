@@ -12,10 +12,11 @@ use proto::admin::node_answer::Answer;
 use proto::admin::node_question::Question;
 use proto::admin::query_client::QueryClient;
 use proto::admin::{
-    AskPart, AskRequest, ImportReply, JoinRequest, LeaveRequest, Member, NodeAnswer, NodeQuestion, Piece, QueryRequest,
-    Silent, Summary, query_reply, query_request,
+    AskPart, AskRequest, ImportReply, JoinRequest, LeaveRequest, Member, NodeAnswer, NodeQuestion, Ordered, Piece,
+    QueryRequest, Sight, Silent, Summary, Told, query_reply, query_request,
 };
 use proto::endpoint::{self, Endpoint};
+use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::{TcpStream, UnixStream};
 use tokio::runtime::Handle;
 use tokio::time::{Instant, timeout_at};
@@ -117,13 +118,12 @@ impl Api {
         let mut request = QueryRequest::default();
         (request.node, request.question) = (node.or_else(|| self.node.clone()).unwrap_or_default(), Some(question));
         let request = self.with_token(request);
-        match timeout_at(Instant::now() + self.timeout, self.queries.ask(request)).await {
-            Ok(Err(status)) if status.code() == tonic::Code::Unimplemented => Ok(None),
-            Ok(reply) => match reply?.into_inner().answer {
+        match with_timeout(&self.endpoint, self.timeout, self.queries.ask(request)).await? {
+            Err(status) if status.code() == tonic::Code::Unimplemented => Ok(None),
+            reply => match reply?.into_inner().answer {
                 Some(query_reply::Answer::Error(why)) => Err(Failure::Failed(why)),
                 answer => Ok(answer),
             },
-            Err(_) => Err(timed_out(&self.endpoint, self.timeout)),
         }
     }
 
@@ -144,12 +144,22 @@ impl Api {
         self.ask_all(scope, question).await
     }
 
+    /// Like [`Self::ask_again`], with `node` in the place of `--node`.
+    pub(crate) async fn ask_at(
+        &mut self,
+        node: Option<String>,
+        scope: Scope,
+        question: Question,
+    ) -> Result<Gathered, Failure> {
+        let named = self.set_target_node(node);
+        let gathered = self.ask_again(scope, question).await;
+        self.set_target_node(named);
+        gathered
+    }
+
     /// Asks one node, with the full timeout again, and returns all pages of its answer.
     pub(crate) async fn ask_rows(&mut self, node: &str, question: Question) -> Result<Vec<Answer>, Failure> {
-        let named = self.set_target_node(Some(node.to_owned()));
-        let gathered = self.ask_again(Scope::Local, question).await;
-        self.set_target_node(named);
-        let mut gathered = gathered?;
+        let mut gathered = self.ask_at(Some(node.to_owned()), Scope::Local, question).await?;
         let answers = std::mem::take(&mut gathered.answers);
         gathered.ensure_complete()?;
         Ok(answers.into_iter().map(|(_, answer)| answer).collect())
@@ -161,14 +171,7 @@ impl Api {
 
     /// Asks the connected node, regardless of `--node`.
     pub(crate) async fn ask_local(&mut self, question: Question) -> Result<Answer, Failure> {
-        let named = self.set_target_node(None);
-        let gathered = self.ask_again(Scope::Local, question).await;
-        self.set_target_node(named);
-        let mut gathered = gathered?;
-        match gathered.answers.pop() {
-            Some((_, answer)) => Ok(answer),
-            None => Err(gathered.ensure_complete().err().unwrap_or_else(Failure::unexpected)),
-        }
+        self.ask_at(None, Scope::Local, question).await?.into_answer()
     }
 
     pub(crate) fn lower_timeout(&mut self, patience: Duration) {
@@ -186,20 +189,14 @@ impl Api {
 
     pub(crate) async fn join(&mut self, seed: String) -> Result<Vec<Member>, Failure> {
         let request = self.with_token(JoinRequest { seed });
-        let patience = JOIN_TIMEOUT.max(self.timeout);
-        match tokio::time::timeout(patience, self.client.join(request)).await {
-            Ok(response) => Ok(response?.into_inner().members),
-            Err(_) => Err(timed_out(&self.endpoint, patience)),
-        }
+        let response = with_timeout(&self.endpoint, JOIN_TIMEOUT.max(self.timeout), self.client.join(request)).await?;
+        Ok(response?.into_inner().members)
     }
 
     pub(crate) async fn leave(&mut self) -> Result<(), Failure> {
         let request = self.with_token(LeaveRequest {});
-        let patience = JOIN_TIMEOUT.max(self.timeout);
-        match tokio::time::timeout(patience, self.client.leave(request)).await {
-            Ok(response) => Ok(response.map(|_| ())?),
-            Err(_) => Err(timed_out(&self.endpoint, patience)),
-        }
+        let response = with_timeout(&self.endpoint, JOIN_TIMEOUT.max(self.timeout), self.client.leave(request)).await?;
+        Ok(response.map(drop)?)
     }
 
     /// Sends an archive and waits until the node has read all of it.
@@ -208,11 +205,8 @@ impl Api {
         pieces: impl Iterator<Item = Piece> + Send + 'static,
     ) -> Result<ImportReply, Failure> {
         let request = self.with_token(tokio_stream::iter(pieces));
-        let patience = IMPORT_TIMEOUT.max(self.timeout);
-        match tokio::time::timeout(patience, self.client.import(request)).await {
-            Ok(response) => Ok(response?.into_inner()),
-            Err(_) => Err(timed_out(&self.endpoint, patience)),
-        }
+        let timeout = IMPORT_TIMEOUT.max(self.timeout);
+        Ok(with_timeout(&self.endpoint, timeout, self.client.import(request)).await??.into_inner())
     }
 
     fn with_token<T>(&self, message: T) -> Request<T> {
@@ -231,6 +225,33 @@ pub(crate) struct Gathered {
 }
 
 impl Gathered {
+    /// The answer of the one node that was asked.
+    pub(crate) fn into_answer(mut self) -> Result<Answer, Failure> {
+        match self.answers.pop() {
+            Some((_, answer)) => Ok(answer),
+            None => self.ensure_complete().and(Err(Failure::unexpected())),
+        }
+    }
+
+    /// The answers to [`Question::Sight`], by node.
+    pub(crate) fn into_sights(self) -> Vec<(String, Sight)> {
+        let sight = |(node, answer)| if let Answer::Sight(sight) = answer { Some((node, sight)) } else { None };
+        self.answers.into_iter().filter_map(sight).collect()
+    }
+
+    /// The nodes that found the subject of an order. Fails if one of them could not carry it out.
+    pub(crate) fn changed_nodes(&self) -> Result<Vec<&str>, Failure> {
+        let mut nodes = Vec::new();
+        for (node, answer) in &self.answers {
+            let Answer::Ordered(Ordered { is_found: true, why }) = answer else { continue };
+            if !why.is_empty() {
+                return Err(Failure::Failed(format!("`{node}`: {why}")));
+            }
+            nodes.push(node.as_str());
+        }
+        Ok(nodes)
+    }
+
     /// Fails unless every running member answered. Call it after printing the answers.
     pub(crate) fn ensure_complete(self) -> Result<(), Failure> {
         ensure_complete(self.summary.silent)
@@ -279,10 +300,7 @@ pub(crate) struct Answers {
 impl Answers {
     pub(crate) async fn next(&mut self) -> Result<Option<(String, NodeAnswer)>, Failure> {
         loop {
-            let Ok(part) = tokio::time::timeout(self.timeout, self.stream.message()).await else {
-                return Err(timed_out(&self.endpoint, self.timeout));
-            };
-            match part? {
+            match with_timeout(&self.endpoint, self.timeout, self.stream.message()).await?? {
                 Some(AskPart { node, part: Some(Part::Answer(answer)) }) => return Ok(Some((node, answer))),
                 Some(AskPart { part: Some(Part::Summary(summary)), .. }) => self.summary = Some(summary),
                 Some(_) => {}
@@ -335,6 +353,16 @@ pub(crate) fn ensure_complete(silent: Vec<Silent>) -> Result<(), Failure> {
     }
 }
 
+/// Fails unless every running node has stored a change of a replicated table.
+pub(crate) fn ensure_replicated<'a>(nodes: impl IntoIterator<Item = &'a Told>) -> Result<(), Failure> {
+    let silent = |told: &Told| Silent {
+        node: told.node.clone(),
+        reason: format!("{}; the change applies there once the link is back", told.error),
+        refused: false,
+    };
+    ensure_complete(nodes.into_iter().filter(|told| !told.error.is_empty()).map(silent).collect())
+}
+
 /// The socket of this user's broker, or of the system broker. Checks that no other user can have created it.
 fn default_endpoint() -> Result<Endpoint, Failure> {
     let socket = endpoint::default_socket();
@@ -368,32 +396,23 @@ fn background_runtime() -> io::Result<&'static Handle> {
 }
 
 async fn dial(endpoint: &Endpoint, ca: Option<&Path>) -> io::Result<Channel> {
-    // gRPC requires a URI, but nothing resolves this one.
-    let builder = Channel::from_static("http://brokerd");
-    let broken = || io::Error::other("the connection was closed");
-    let connected = match endpoint {
-        Endpoint::Unix(path) => {
-            let mut stream = Some(TokioIo::new(UnixStream::connect(path).await?));
-            builder
-                .connect_with_connector(service_fn(move |_| std::future::ready(stream.take().ok_or_else(broken))))
-                .await
-        }
+    match endpoint {
+        Endpoint::Unix(path) => open_channel(UnixStream::connect(path).await?).await,
         Endpoint::Tcp(address) => {
             let stream = TcpStream::connect(address).await?;
             stream.set_nodelay(true)?;
-            let mut stream = Some(TokioIo::new(stream));
-            builder
-                .connect_with_connector(service_fn(move |_| std::future::ready(stream.take().ok_or_else(broken))))
-                .await
+            open_channel(stream).await
         }
-        Endpoint::Tls(host, port) => {
-            let mut stream = Some(TokioIo::new(encrypted::connect(host, *port, ca).await?));
-            builder
-                .connect_with_connector(service_fn(move |_| std::future::ready(stream.take().ok_or_else(broken))))
-                .await
-        }
-    };
-    connected.map_err(io::Error::other)
+        Endpoint::Tls(host, port) => open_channel(encrypted::connect(host, *port, ca).await?).await,
+    }
+}
+
+async fn open_channel(stream: impl AsyncRead + AsyncWrite + Send + Unpin + 'static) -> io::Result<Channel> {
+    let mut stream = Some(TokioIo::new(stream));
+    let broken = || io::Error::other("the connection was closed");
+    let connector = service_fn(move |_| std::future::ready(stream.take().ok_or_else(broken)));
+    // gRPC requires a URI, but nothing resolves this one.
+    Channel::from_static("http://brokerd").connect_with_connector(connector).await.map_err(io::Error::other)
 }
 
 /// The token for a TCP endpoint. If no file was named and the default one does not exist, the broker decides whether it
@@ -426,6 +445,10 @@ fn unreachable(endpoint: &Endpoint, error: io::Error) -> Failure {
         ),
         _ => Failure::Unreachable(why + &error.to_string()),
     }
+}
+
+async fn with_timeout<T>(endpoint: &Endpoint, timeout: Duration, call: impl Future<Output = T>) -> Result<T, Failure> {
+    tokio::time::timeout(timeout, call).await.map_err(|_| timed_out(endpoint, timeout))
 }
 
 fn timed_out(endpoint: &Endpoint, patience: Duration) -> Failure {

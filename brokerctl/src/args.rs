@@ -73,6 +73,10 @@ fn parse_endpoint(text: &str) -> Result<Endpoint, String> {
     text.parse().map_err(|error: proto::endpoint::BadEndpoint| error.to_string())
 }
 
+pub(crate) fn topic_filter(text: &str) -> Result<String, &'static str> {
+    mqtt::topic::valid_filter(text).then(|| text.to_owned()).ok_or("not a topic filter, such as 'sensors/#'")
+}
+
 /// The values of `-o`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub(crate) enum Output {

@@ -40,11 +40,7 @@ impl NodeReports {
         let local = api.local_name().await?;
         let gathered = api.gather_from_all(Question::Sight(Nothing {})).await?;
         let unresponsive = gathered.silent().to_vec();
-        let sight = |(name, answer)| match answer {
-            Answer::Sight(sight) => Some((name, sight)),
-            _ => None,
-        };
-        Ok(Self { local, nodes: gathered.answers.into_iter().filter_map(sight).collect(), unresponsive })
+        Ok(Self { local, nodes: gathered.into_sights(), unresponsive })
     }
 
     pub(crate) fn ensure_complete(&self) -> Result<(), Failure> {
@@ -78,6 +74,14 @@ pub(crate) fn references(nodes: &[&(String, Sight)]) -> Vec<String> {
 
 pub(crate) fn connected(sight: &Sight) -> u64 {
     sight.count.as_ref().map_or(0, |count| count.connected)
+}
+
+/// `up`, or `up,draining` during a drain.
+pub(crate) fn member_state(state: &str, drain: Option<&str>) -> String {
+    match drain {
+        None | Some("off") => state.to_owned(),
+        Some(drain) => format!("{state},{drain}"),
+    }
 }
 
 #[derive(Debug, Serialize)]
@@ -169,8 +173,7 @@ pub(crate) fn target(session: &Session<'_>, sights: &NodeReports) -> String {
 
 impl Api {
     pub(crate) async fn local_name(&mut self) -> Result<String, Failure> {
-        let gathered = self.ask_local(Question::Node(Nothing {})).await?;
-        match gathered {
+        match self.ask_local(Question::Node(Nothing {})).await? {
             Answer::Node(node) => Ok(node.name),
             _ => Err(Failure::unexpected()),
         }
@@ -178,10 +181,7 @@ impl Api {
 
     /// Asks all members, regardless of `--node`.
     pub(crate) async fn gather_from_all(&mut self, question: Question) -> Result<Gathered, Failure> {
-        let named = self.set_target_node(None);
-        let gathered = self.ask_again(Scope::Cluster, question).await;
-        self.set_target_node(named);
-        gathered
+        self.ask_at(None, Scope::Cluster, question).await
     }
 }
 

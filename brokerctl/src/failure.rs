@@ -32,8 +32,7 @@ pub(crate) enum Failure {
 impl Failure {
     /// For a command that the failing members all refused with a reason.
     pub(crate) fn refused(by: &[Silent]) -> Self {
-        let each: Vec<_> = by.iter().map(|one| format!("`{}`: {}", one.node, one.reason)).collect();
-        Self::Failed(each.join("; "))
+        Self::Failed(reasons(by))
     }
 
     /// For an answer that does not fit its question. Probably the broker has another version.
@@ -56,16 +55,16 @@ impl Failure {
     }
 }
 
+fn reasons(nodes: &[Silent]) -> String {
+    nodes.iter().map(|one| format!("`{}`: {}", one.node, one.reason)).collect::<Vec<_>>().join("; ")
+}
+
 impl fmt::Display for Failure {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Failed(why) | Self::Usage(why) | Self::NotFound(why) => f.write_str(&printable(why)),
             Self::Unauthorised(why) | Self::Unreachable(why) => f.write_str(&printable(why)),
-            Self::Partial(silent) => {
-                let each = |silent: &Silent| format!("`{}`: {}", silent.node, silent.reason);
-                let each: Vec<_> = silent.iter().map(each).collect();
-                write!(f, "no answer from {}", printable(&each.join("; ")))
-            }
+            Self::Partial(silent) => write!(f, "no answer from {}", printable(&reasons(silent))),
             Self::Warning | Self::Critical | Self::Closed => Ok(()),
         }
     }

@@ -49,7 +49,7 @@ pub(crate) fn lines(payload: &[u8]) -> Vec<String> {
     }
 }
 
-fn hex(bytes: &[u8], separator: &str) -> String {
+pub(crate) fn hex(bytes: &[u8], separator: &str) -> String {
     bytes.iter().map(|byte| format!("{byte:02x}")).collect::<Vec<_>>().join(separator)
 }
 

@@ -17,3 +17,8 @@ pub(crate) fn read(path: &Path) -> Result<Vec<String>, Failure> {
     let text = files::decode(bytes).map_err(|why| wrong(&why))?;
     Ok(files::lines(&text).map(|(_, line)| line.to_owned()).collect())
 }
+
+/// A topic or a name as one word of a rule.
+pub(crate) fn quoted(word: &str) -> String {
+    format!("\"{}\"", word.replace('\\', "\\\\").replace('"', "\\\""))
+}

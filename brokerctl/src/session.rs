@@ -1,6 +1,12 @@
 use std::io::Write;
 
-use crate::args::Global;
+use proto::admin::node_question::Question;
+use serde::Serialize;
+
+use crate::api::{Api, Gathered, Scope};
+use crate::args::{Format, Global};
+use crate::failure::Failure;
+use crate::output::json;
 use crate::table::{self, Layout};
 use crate::terminal;
 
@@ -15,6 +21,24 @@ pub(crate) struct Session<'a> {
 }
 
 impl Session<'_> {
+    /// Connects and asks all nodes, or the one of `--node`. For commands with a single, small question.
+    pub(crate) async fn ask_cluster(&self, question: Question) -> Result<Gathered, Failure> {
+        Api::connect(&self.global).await?.ask_all(Scope::Cluster, question).await
+    }
+
+    /// Fails with this message if `--node` is given.
+    pub(crate) fn refuse_node_flag(&self, why: &str) -> Result<(), Failure> {
+        if self.global.node.is_some() { Err(Failure::Usage(why.into())) } else { Ok(()) }
+    }
+
+    /// Prints a result: the document with `-o json`, else the line.
+    pub(crate) fn print(&mut self, document: &impl Serialize, line: &str) -> Result<(), Failure> {
+        match self.global.output {
+            Format::Json => json(self.out, document),
+            Format::Table => Ok(writeln!(self.out, "{line}")?),
+        }
+    }
+
     /// Tables fit a terminal, and are complete in a pipe or a file.
     pub(crate) fn layout(&self) -> Layout {
         let width = self.is_terminal.then(|| terminal::size().0);

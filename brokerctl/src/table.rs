@@ -94,6 +94,12 @@ impl<'a> Writer<'a> {
         Ok(())
     }
 
+    /// Prints a whole table.
+    pub(crate) fn print(mut self, rows: impl IntoIterator<Item = Vec<String>>) -> Result<(), Failure> {
+        rows.into_iter().try_for_each(|cells| self.push(cells))?;
+        self.flush()
+    }
+
     fn write_csv_header(&mut self) -> Result<(), Failure> {
         if !std::mem::take(&mut self.header_is_due) {
             return Ok(());

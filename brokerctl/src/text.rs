@@ -1,6 +1,7 @@
 //! Text that is safe for terminals, and lines that fit them.
 
 use std::borrow::Cow;
+use std::fmt::Display;
 
 /// Escapes characters that could control a terminal, because clients choose their ids and topics.
 pub(crate) fn printable(text: &str) -> Cow<'_, str> {
@@ -34,6 +35,17 @@ pub(crate) fn wrapped(text: &str, width: usize) -> Vec<String> {
         }
     }
     lines
+}
+
+/// The management API has an empty text where JSON has `null`.
+pub(crate) fn non_empty(text: &str) -> Option<&str> {
+    (!text.is_empty()).then_some(text)
+}
+
+/// `1 key` or `2 keys`.
+pub(crate) fn counted(count: impl Display, noun: &str) -> String {
+    let count = count.to_string();
+    format!("{count} {noun}{}", if count == "1" { "" } else { "s" })
 }
 
 /// Escapes characters that could control a terminal, without changing the document's meaning. Invisible characters

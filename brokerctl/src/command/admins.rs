@@ -1,25 +1,25 @@
 //! `brokerctl admins`: administrators with tokens or passwords, and their roles. Shows each token once.
 
-mod login;
-
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::io::Write;
+use std::time::Duration;
 
 use clap::{Subcommand, ValueEnum};
 use proto::admin::admin_order::What;
 use proto::admin::node_answer::Answer;
 use proto::admin::node_question::Question;
-use proto::admin::{AdminOrder, Administrator, LoginOrder, Silent, Told};
+use proto::admin::{AdminOrder, Administrator, LoginOrder};
 use proto::lists::ADMINS;
 use serde::Serialize;
 
-use crate::api::Api;
+use super::passwd;
+use crate::api::{Api, ensure_replicated};
 use crate::args::{Format, lasting};
 use crate::failure::Failure;
 use crate::lists::{self, ListQuery, Selection};
 use crate::output::json;
 use crate::session::Session;
-use crate::text::printable;
-use login::Password;
+use crate::text::{non_empty, printable};
+use crate::time::{millis, since_epoch};
 
 /// Manage administrators and their tokens or passwords
 ///
@@ -175,15 +175,10 @@ impl Admins {
             }
             Self::Add(add) => add.run(session).await,
             Self::Passwd { name, secret, stdin } => {
-                let hash = Password::from_args(secret, stdin).hash(&name, session.err)?;
+                let hash = hash_password(&name, secret, stdin, session.err)?;
                 let new = AdminOrder { what: What::Edit.into(), name: name.clone(), about: None };
-                apply_change(
-                    session,
-                    name,
-                    Question::Login(LoginOrder { order: Some(new), hash }),
-                    "changed the password",
-                )
-                .await
+                let question = Question::Login(LoginOrder { order: Some(new), hash });
+                apply_change(session, name, question, "changed the password").await
             }
             Self::Delete { name, .. } => {
                 let end = AdminOrder { what: What::Delete.into(), name: name.clone(), about: None };
@@ -196,20 +191,29 @@ impl Admins {
 impl Add {
     async fn run(self, session: &mut Session<'_>) -> Result<(), Failure> {
         let Self { name, secret, description, with_role, role, password, stdin, ends, label } = self;
-        let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
-        let ends = ends.map_or(0, |ends| u64::try_from((now + ends).as_millis()).unwrap_or(u64::MAX));
+        let ends = ends.map_or(0, |ends| millis(since_epoch() + ends));
         let role = role.or(with_role).unwrap_or(Role::Admin).name().into();
         let about = Administrator { role, label: description.unwrap_or(label), ends, ..Administrator::default() };
         let has_password = password || stdin || secret.is_some();
         let new = AdminOrder { what: What::Add.into(), name: name.clone(), about: Some(about) };
         let question = if has_password {
-            let hash = Password::from_args(secret, stdin).hash(&name, session.err)?;
+            let hash = hash_password(&name, secret, stdin, session.err)?;
             Question::Login(LoginOrder { order: Some(new), hash })
         } else {
             Question::Admins(new)
         };
         apply_change(session, name, question, "added").await
     }
+}
+
+/// Takes the password from the command line as in `emqx_ctl`, else from standard input or the terminal.
+fn hash_password(name: &str, given: Option<String>, stdin: bool, err: &mut dyn Write) -> Result<String, Failure> {
+    let Some(given) = given else { return passwd::ask_and_hash(name, stdin, err) };
+    if given.is_empty() {
+        return Err(Failure::Usage("the password is empty".into()));
+    }
+    writeln!(err, "other users of this machine can read a password in a command: use --stdin in scripts")?;
+    passwd::hash(given.as_bytes())
 }
 
 async fn apply_change(session: &mut Session<'_>, name: String, question: Question, done: &str) -> Result<(), Failure> {
@@ -222,10 +226,7 @@ async fn apply_change(session: &mut Session<'_>, name: String, question: Questio
         return Err(if changed.is_unknown { Failure::NotFound(why) } else { Failure::Failed(why) });
     }
     if session.global.output == Format::Json {
-        let error = |told: &'_ Told| (!told.error.is_empty()).then(|| told.error.clone());
-        let errors: Vec<_> = changed.nodes.iter().map(error).collect();
-        let nodes = changed.nodes.iter().zip(&errors);
-        let nodes = nodes.map(|(told, error)| Node { node: &told.node, error: error.as_deref() }).collect();
+        let nodes = changed.nodes.iter().map(|told| Node { node: &told.node, error: non_empty(&told.error) }).collect();
         json(session.out, &Document { name: &name, token: &changed.token, nodes })?;
     } else if changed.token.is_empty() {
         for told in changed.nodes.iter().filter(|told| told.error.is_empty()) {
@@ -235,12 +236,5 @@ async fn apply_change(session: &mut Session<'_>, name: String, question: Questio
         writeln!(session.err, "the token of {}, which is not stored or shown again:", printable(&name))?;
         writeln!(session.out, "{}", changed.token)?;
     }
-    let failed = changed.nodes.into_iter().filter(|told| !told.error.is_empty());
-    let silent = |told: Told| Silent {
-        node: told.node,
-        reason: format!("{}; the change applies there once the link is back", told.error),
-        refused: false,
-    };
-    let failed: Vec<Silent> = failed.map(silent).collect();
-    if failed.is_empty() { Ok(()) } else { Err(Failure::Partial(failed)) }
+    ensure_replicated(&changed.nodes)
 }

@@ -1,4 +1,4 @@
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::time::Duration;
 
 use clap::Subcommand;
 use proto::admin::node_question::Question;
@@ -8,7 +8,7 @@ use crate::args::lasting;
 use crate::failure::Failure;
 use crate::lists::{self, ListQuery, Selection};
 use crate::session::Session;
-use crate::time::rfc3339;
+use crate::time::{millis, rfc3339, since_epoch};
 
 /// Show who changed what, and from where
 #[derive(Debug, Subcommand)]
@@ -44,8 +44,7 @@ impl Audit {
         let Self::List { since, selection } = self;
         let mut selection = selection.or_sort_by("-at");
         if let Some(since) = since {
-            let from = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().saturating_sub(since);
-            let from = u64::try_from(from.as_millis()).unwrap_or(u64::MAX);
+            let from = millis(since_epoch().saturating_sub(since));
             selection = selection.and(&format!("at>={}", rfc3339(from)));
         }
         lists::list(session, ListQuery::all(&AUDIT, Question::Audit), &selection).await

@@ -9,7 +9,6 @@ use proto::admin::node_question::Question;
 use proto::admin::{Nothing, Reloaded};
 use serde::Serialize;
 
-use crate::api::{Api, Scope};
 use crate::args::Format;
 use crate::failure::Failure;
 use crate::output::json;
@@ -36,9 +35,23 @@ pub(crate) enum Auth {
 
 impl Auth {
     pub(crate) async fn run(self, session: &mut Session<'_>) -> Result<(), Failure> {
-        match self {
-            Self::Reload => reload(session).await,
+        let Self::Reload = self;
+        let gathered = session.ask_cluster(Question::AuthReload(Nothing {})).await?;
+        let mut nodes = BTreeMap::new();
+        for (node, answer) in &gathered.answers {
+            let Answer::AuthReloaded(reloaded) = answer else {
+                return Err(Failure::unexpected());
+            };
+            nodes.insert(node.clone(), NodeReload::new(reloaded.clone()));
         }
+        render(&nodes, session.global.output, session.out)?;
+        gathered.print_down_nodes(session.err)?;
+        let of_node = |(node, done): (&String, &NodeReload)| Some(format!("`{node}`: {}", done.error.as_ref()?));
+        let failed: Vec<String> = nodes.iter().filter_map(of_node).collect();
+        if failed.is_empty() {
+            return gathered.ensure_complete();
+        }
+        Err(Failure::Failed(format!("a file keeps its old contents on {}", failed.join("; "))))
     }
 }
 
@@ -58,26 +71,6 @@ impl NodeReload {
             numbers: numbers.into_iter().map(|number| (number.name, number.value)).collect(),
         }
     }
-}
-
-async fn reload(session: &mut Session<'_>) -> Result<(), Failure> {
-    let mut api = Api::connect(&session.global).await?;
-    let gathered = api.ask_all(Scope::Cluster, Question::AuthReload(Nothing {})).await?;
-    let mut nodes = BTreeMap::new();
-    for (node, answer) in &gathered.answers {
-        let Answer::AuthReloaded(reloaded) = answer else {
-            return Err(Failure::unexpected());
-        };
-        nodes.insert(node.clone(), NodeReload::new(reloaded.clone()));
-    }
-    render(&nodes, session.global.output, session.out)?;
-    gathered.print_down_nodes(session.err)?;
-    let of_node = |(node, done): (&String, &NodeReload)| Some(format!("`{node}`: {}", done.error.as_ref()?));
-    let failed: Vec<String> = nodes.iter().filter_map(of_node).collect();
-    if failed.is_empty() {
-        return gathered.ensure_complete();
-    }
-    Err(Failure::Failed(format!("a file keeps its old contents on {}", failed.join("; "))))
 }
 
 fn render(nodes: &BTreeMap<String, NodeReload>, format: Format, out: &mut dyn Write) -> Result<(), Failure> {

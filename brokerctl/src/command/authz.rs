@@ -1,6 +1,6 @@
 //! `brokerctl authz`: asks a node what its rules allow a client, and why.
 
-mod rules;
+pub(super) mod rules;
 
 use std::net::IpAddr;
 
@@ -17,7 +17,7 @@ use crate::args::Format;
 use crate::failure::Failure;
 use crate::output::json;
 use crate::session::Session;
-use crate::text::printable;
+use crate::text::{non_empty, printable};
 
 /// Explain and change the access rules for topics
 #[derive(Debug, Subcommand)]
@@ -70,12 +70,6 @@ pub(crate) struct Explain {
     /// Ask about a retained message
     #[arg(long)]
     retain: bool,
-}
-
-impl Authz {
-    pub(super) const fn has_rows(&self) -> bool {
-        matches!(self, Self::Rules(rules::Rules::List(_)))
-    }
 }
 
 impl Explain {
@@ -166,7 +160,6 @@ impl Authz {
 }
 
 fn document<'a>(explained: &'a AuthzResult, decision: &'a QueryDecision) -> Document<'a> {
-    let some = |text| Some(text).filter(|text: &&str| !text.is_empty());
     Document {
         allowed: explained.allowed,
         result: match (explained.allowed, decision.is_unavailable) {
@@ -175,15 +168,15 @@ fn document<'a>(explained: &'a AuthzResult, decision: &'a QueryDecision) -> Docu
             (false, true) => "unavailable",
         },
         rewritten: decision.rewritten.as_deref(),
-        rule: some(&explained.rule),
+        rule: non_empty(&explained.rule),
         number: Some(explained.number).filter(|number| *number > 0),
-        file: some(&explained.file),
-        group: some(&explained.group),
-        rules_of: some(&explained.rules_of),
-        source: some(&explained.source),
-        why: some(&explained.why),
-        remedy: some(&explained.remedy),
-        next: some(&explained.next),
+        file: non_empty(&explained.file),
+        group: non_empty(&explained.group),
+        rules_of: non_empty(&explained.rules_of),
+        source: non_empty(&explained.source),
+        why: non_empty(&explained.why),
+        remedy: non_empty(&explained.remedy),
+        next: non_empty(&explained.next),
         notes: &explained.notes,
     }
 }

@@ -125,10 +125,6 @@ impl Banned {
             _ => Err(Failure::unexpected()),
         }
     }
-
-    pub(super) const fn has_rows(&self) -> bool {
-        matches!(self, Self::List(_))
-    }
 }
 
 /// Both addresses of the SSH connection through which the user is logged in.

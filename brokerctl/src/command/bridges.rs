@@ -6,12 +6,10 @@ use proto::admin::node_answer::Answer;
 use proto::admin::node_question::Question;
 use proto::admin::{Bridge, Nothing, Ordered};
 use proto::lists::BRIDGES;
+use serde_json::json;
 
-use crate::api::{Api, Scope};
-use crate::args::Format;
 use crate::failure::Failure;
 use crate::lists::{self, ListQuery, Selection};
-use crate::output::json;
 use crate::session::Session;
 use crate::text::printable;
 
@@ -88,7 +86,7 @@ fn without_standbys(mut rows: Vec<(String, Bridge)>) -> Vec<(String, Bridge)> {
 
 /// Returns the name of the node that runs the bridge, and its error message.
 async fn ask_bridge_node(session: &Session<'_>, name: &str, question: Question) -> Result<(String, String), Failure> {
-    let gathered = Api::connect(&session.global).await?.ask_all(Scope::Cluster, question).await?;
+    let gathered = session.ask_cluster(question).await?;
     let found = gathered.answers.iter().find_map(|(node, answer)| match answer {
         Answer::Ordered(Ordered { is_found: true, why }) => Some((node.clone(), why.clone())),
         _ => None,
@@ -101,11 +99,8 @@ async fn test(session: &mut Session<'_>, name: &str) -> Result<(), Failure> {
     if !why.is_empty() {
         return Err(Failure::Failed(format!("the bridge `{name}` does not work: {why}")));
     }
-    match session.global.output {
-        Format::Json => json(session.out, &serde_json::json!({ "name": name, "node": node, "works": true }))?,
-        Format::Table => writeln!(session.out, "the bridge {} works, on node {}", printable(name), printable(&node))?,
-    }
-    Ok(())
+    let line = format!("the bridge {} works, on node {}", printable(name), printable(&node));
+    session.print(&json!({ "name": name, "node": node, "works": true }), &line)
 }
 
 async fn skip(session: &mut Session<'_>, name: &str) -> Result<(), Failure> {
@@ -113,12 +108,6 @@ async fn skip(session: &mut Session<'_>, name: &str) -> Result<(), Failure> {
     if !why.is_empty() {
         return Err(Failure::Failed(format!("nothing was skipped in the bridge `{name}`: {why}")));
     }
-    match session.global.output {
-        Format::Json => json(session.out, &serde_json::json!({ "name": name, "node": node, "skipped": true }))?,
-        Format::Table => {
-            let name = printable(name);
-            writeln!(session.out, "the bridge {name} moves the blocking message to its dead-letter queue")?;
-        }
-    }
-    Ok(())
+    let line = format!("the bridge {} moves the blocking message to its dead-letter queue", printable(name));
+    session.print(&json!({ "name": name, "node": node, "skipped": true }), &line)
 }

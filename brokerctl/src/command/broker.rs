@@ -8,7 +8,6 @@ use proto::admin::{NodeInfo, Nothing};
 use serde::Serialize;
 
 use super::status::{info, uptime};
-use crate::api::{Api, Scope};
 use crate::args::Format;
 use crate::failure::Failure;
 use crate::output::{json, pairs};
@@ -50,8 +49,7 @@ impl Broker {
             Some(Action::Stats) => Question::Stats(Nothing {}),
             Some(Action::Metrics) => Question::Metrics(Nothing {}),
         };
-        let mut api = Api::connect(&session.global).await?;
-        let gathered = api.ask_all(Scope::Cluster, question).await?;
+        let gathered = session.ask_cluster(question).await?;
         let sums = sum_metrics(gathered.answers.iter().map(|(_, answer)| answer))?;
         if session.global.csv {
             let mut table = session.table(&["NAME", "VALUE"]);

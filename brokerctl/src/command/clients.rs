@@ -65,10 +65,6 @@ impl Clients {
             Self::Count => count(session).await,
         }
     }
-
-    pub(super) const fn has_rows(&self) -> bool {
-        matches!(self, Self::List(_) | Self::Show { .. })
-    }
 }
 
 async fn show(session: &mut Session<'_>, client_id: String) -> Result<(), Failure> {
@@ -97,25 +93,15 @@ pub(super) fn no_client(client_id: &str) -> String {
     format!("there is no client `{client_id}`: search with `brokerctl clients list --filter 'clientid=*PART*'`")
 }
 
-#[derive(Serialize)]
-struct Kicked<'a> {
-    clientid: &'a str,
-    kicked: bool,
-    nodes: Vec<&'a str>,
-}
-
 async fn kick(session: &mut Session<'_>, client_id: String) -> Result<(), Failure> {
-    let mut api = Api::connect(&session.global).await?;
-    let gathered = api.ask_all(Scope::Cluster, Question::Kick(client_id.clone())).await?;
+    let gathered = session.ask_cluster(Question::Kick(client_id.clone())).await?;
     let had_it = gathered.answers.iter().filter(|(_, answer)| *answer == Answer::Kicked(true));
     let nodes: Vec<&str> = had_it.map(|(node, _)| node.as_str()).collect();
     if nodes.is_empty() {
         return Err(gathered.not_found(no_client(&client_id)));
     }
-    match session.global.output {
-        Format::Json => json(session.out, &Kicked { clientid: &client_id, kicked: true, nodes })?,
-        Format::Table => writeln!(session.out, "kicked {} on {}", printable(&client_id), printable(&nodes.join(", ")))?,
-    }
+    let line = format!("kicked {} on {}", printable(&client_id), printable(&nodes.join(", ")));
+    session.print(&serde_json::json!({ "clientid": client_id, "kicked": true, "nodes": nodes }), &line)?;
     gathered.ensure_complete()
 }
 
@@ -133,8 +119,7 @@ struct NodeCount {
 }
 
 async fn count(session: &mut Session<'_>) -> Result<(), Failure> {
-    let mut api = Api::connect(&session.global).await?;
-    let gathered = api.ask_all(Scope::Cluster, Question::Count(Nothing {})).await?;
+    let gathered = session.ask_cluster(Question::Count(Nothing {})).await?;
     let mut counts = Counts::default();
     for (node, answer) in &gathered.answers {
         let Answer::Count(Count { total, connected }) = *answer else {

@@ -93,10 +93,6 @@ impl Conf {
             Self::Reload { dry_run } => reload::run(session, dry_run).await,
         }
     }
-
-    pub(super) const fn has_rows(&self) -> bool {
-        matches!(self, Self::Show { .. } | Self::Get { .. } | Self::Diff)
-    }
 }
 
 /// The old names that a table omits, because the node also reports the new ones. Scripts get both.
@@ -139,8 +135,7 @@ fn differences(nodes: &BTreeMap<String, BTreeMap<String, String>>) -> Vec<Differ
 }
 
 async fn diff(session: &mut Session<'_>) -> Result<(), Failure> {
-    let mut api = Api::connect(&session.global).await?;
-    let gathered = api.ask_all(Scope::Cluster, Question::Settings(Nothing {})).await?;
+    let gathered = session.ask_cluster(Question::Settings(Nothing {})).await?;
     let mut nodes = BTreeMap::new();
     for (node, answer) in &gathered.answers {
         let Answer::Settings(settings) = answer else { return Err(Failure::unexpected()) };
@@ -152,12 +147,9 @@ async fn diff(session: &mut Session<'_>) -> Result<(), Failure> {
         json(session.out, &rows)?;
     } else {
         let missing = if session.global.csv { "" } else { "-" };
-        let mut table = session.table(&["KEY", "NODE", "VALUE"]);
         let is_current = |row: &Difference| renamed::KEYS.iter().all(|(old, _)| *old != row.key);
-        for Difference { key, node, value } in rows.into_iter().filter(is_current) {
-            table.push(vec![key, node, value.unwrap_or_else(|| missing.into())])?;
-        }
-        table.flush()?;
+        let cells = |Difference { key, node, value }| vec![key, node, value.unwrap_or_else(|| missing.into())];
+        session.table(&["KEY", "NODE", "VALUE"]).print(rows.into_iter().filter(is_current).map(cells))?;
     }
     gathered.print_down_nodes(session.err)?;
     gathered.ensure_complete()

@@ -4,12 +4,9 @@ use clap::Args;
 use proto::admin::Nothing;
 use proto::admin::node_answer::Answer;
 use proto::admin::node_question::Question;
-use serde::Serialize;
 
 use crate::api::{Api, Scope};
-use crate::args::Format;
 use crate::failure::Failure;
-use crate::output::json;
 use crate::session::Session;
 
 /// Print a link that opens the dashboard without a password
@@ -23,21 +20,12 @@ use crate::session::Session;
   xdg-open \"$(brokerctl dashboard)\"")]
 pub(crate) struct Dashboard {}
 
-#[derive(Serialize)]
-struct Link {
-    url: String,
-}
-
 impl Dashboard {
     pub(crate) async fn run(self, session: &mut Session<'_>) -> Result<(), Failure> {
         let mut api = Api::connect(&session.global).await?;
         let mut gathered = api.ask_all(Scope::Local, Question::Dashboard(Nothing {})).await?;
         let Some((_, answer)) = gathered.answers.pop() else { return gathered.ensure_complete() };
         let Answer::Dashboard(url) = answer else { return Err(Failure::unexpected()) };
-        if session.global.output == Format::Json {
-            return json(session.out, &Link { url });
-        }
-        writeln!(session.out, "{url}")?;
-        Ok(())
+        session.print(&serde_json::json!({ "url": url }), &url)
     }
 }

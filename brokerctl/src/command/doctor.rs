@@ -17,7 +17,8 @@ use crate::args::Format;
 use crate::failure::Failure;
 use crate::output::{json, paragraph};
 use crate::session::Session;
-use crate::text::{printable, wrapped};
+use crate::text::{counted, printable, wrapped};
+use crate::time::millis;
 
 const MAX_CLOCK_SKEW_MS: u64 = 1_000;
 
@@ -56,7 +57,7 @@ impl Doctor {
         let mut api = Api::connect(&session.global).await?;
         let begun = Instant::now();
         let mut gathered = api.ask_again(Scope::Cluster, Question::Doctor(Nothing {})).await?;
-        let took = u64::try_from(begun.elapsed().as_millis()).unwrap_or(u64::MAX);
+        let took = millis(begun.elapsed());
         let found = |(node, answer)| match answer {
             Answer::Findings(findings) => Some((node, findings)),
             _ => None,
@@ -146,7 +147,7 @@ async fn check_routes(api: &mut Api) -> Result<Option<Row>, Failure> {
 }
 
 fn render(rows: &[Row], checked: &[&str], nodes: usize, out: &mut dyn Write) -> Result<(), Failure> {
-    let nodes = if nodes == 1 { "1 node".to_owned() } else { format!("{nodes} nodes") };
+    let nodes = counted(nodes, "node");
     for Row { check, severity, what, why, next, nodes } in rows {
         paragraph(out, &format!("{}: {check} on {}", severity.to_uppercase(), nodes.join(", ")))?;
         for line in [what, why].into_iter().filter(|text| !text.is_empty()).flat_map(|it| wrapped(&printable(it), 76)) {

@@ -47,10 +47,6 @@ impl Exclusive {
             Self::Delete { topic } => delete(session, topic).await,
         }
     }
-
-    pub(super) const fn has_rows(&self) -> bool {
-        matches!(self, Self::List(_))
-    }
 }
 
 async fn delete(session: &mut Session<'_>, topic: String) -> Result<(), Failure> {

@@ -2,14 +2,12 @@ use std::path::PathBuf;
 
 use clap::Subcommand;
 use proto::admin::identity_order::What;
-use proto::admin::node_answer::Answer;
-use proto::admin::node_question::Question;
-use proto::admin::{Identities, IdentityAbout, IdentityOrder, IdentityQuestion};
+use proto::admin::{Identity, IdentityAbout, IdentityOrder};
 use serde::Serialize;
 
-use super::names;
 use super::users::changes::{self, TenantArg};
 use super::users::rates::Rates;
+use super::{identities, names};
 use crate::api::Api;
 use crate::args::Format;
 use crate::failure::Failure;
@@ -108,32 +106,16 @@ impl Groups {
     }
 }
 
-async fn fetch_page(api: &mut Api, question: IdentityQuestion) -> Result<(Vec<Group>, String), Failure> {
-    let question = IdentityQuestion { kind: "group".into(), ..question };
-    let Answer::Identities(Identities { rows, next }) = api.ask_local(Question::Identities(question)).await? else {
-        return Err(Failure::unexpected());
-    };
-    let group = |row: proto::admin::Identity| {
-        let about = row.about.unwrap_or_default();
-        let IdentityAbout { label, rules, messages_rate, bytes_rate, .. } = about;
-        Group { name: row.name, label, rules, messages_rate, bytes_rate }
-    };
-    Ok((rows.into_iter().map(group).collect(), next))
+impl From<Identity> for Group {
+    fn from(row: Identity) -> Self {
+        let IdentityAbout { label, rules, messages_rate, bytes_rate, .. } = row.about.unwrap_or_default();
+        Self { name: row.name, label, rules, messages_rate, bytes_rate }
+    }
 }
 
 async fn list(session: &mut Session<'_>, tenant: String) -> Result<(), Failure> {
     let mut api = Api::connect(&session.global).await?;
-    let (mut groups, mut after) = (Vec::new(), String::new());
-    loop {
-        let (rows, next) =
-            fetch_page(&mut api, IdentityQuestion { after, tenant: tenant.clone(), ..IdentityQuestion::default() })
-                .await?;
-        groups.extend(rows);
-        after = next;
-        if after.is_empty() {
-            break;
-        }
-    }
+    let groups: Vec<Group> = identities::all(&mut api, "group", &tenant).await?.into_iter().map(Group::from).collect();
     if groups.is_empty() {
         names::require_tenant(&mut api, &tenant).await?;
     }
@@ -143,21 +125,14 @@ async fn list(session: &mut Session<'_>, tenant: String) -> Result<(), Failure> 
     if groups.is_empty() {
         writeln!(session.err, "no groups: `brokerctl groups set NAME FILE` creates one")?;
     }
-    let mut table = session.table(&["NAME", "RULES", "LABEL"]);
-    for group in groups {
-        table.push(vec![group.name, group.rules.len().to_string(), group.label])?;
-    }
-    table.flush()
+    let cells = |group: Group| vec![group.name, group.rules.len().to_string(), group.label];
+    session.table(&["NAME", "RULES", "LABEL"]).print(groups.into_iter().map(cells))
 }
 
 async fn show(session: &mut Session<'_>, name: String, tenant: String) -> Result<(), Failure> {
     let mut api = Api::connect(&session.global).await?;
-    let (rows, _) = fetch_page(
-        &mut api,
-        IdentityQuestion { name: name.clone(), tenant: tenant.clone(), ..IdentityQuestion::default() },
-    )
-    .await?;
-    let Some(group) = rows.into_iter().next() else { return Err(names::unknown_group(&mut api, &tenant, &name).await) };
+    let found = identities::find(&mut api, "group", &tenant, &name).await?.map(Group::from);
+    let Some(group) = found else { return Err(names::unknown_group(&mut api, &tenant, &name).await) };
     if session.global.output == Format::Json {
         return json(session.out, &group);
     }

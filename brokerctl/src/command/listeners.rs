@@ -6,10 +6,8 @@ use proto::admin::{ListenerOrder, Nothing};
 use proto::lists::LISTENERS;
 
 use crate::api::{Api, Scope};
-use crate::args::Format;
 use crate::failure::Failure;
 use crate::lists::{self, ListQuery, Selection};
-use crate::output::json;
 use crate::session::Session;
 
 /// List, start, stop and drain listeners
@@ -140,12 +138,8 @@ async fn send_order(
     if !ordered.why.is_empty() && so.is_none() {
         return Err(Failure::Failed(format!("Failed to {verb} {id} listener: {}", ordered.why)));
     }
-    match (session.global.output, so) {
-        (Format::Table, Some(said)) => writeln!(session.out, "{id} {said}.")?,
-        (Format::Table, None) => writeln!(session.out, "{done} {id} listener successfully.")?,
-        (Format::Json, _) => json(session.out, &serde_json::json!({ "id": id, "done": verb }))?,
-    }
-    Ok(())
+    let line = so.map_or_else(|| format!("{done} {id} listener successfully."), |said| format!("{id} {said}."));
+    session.print(&serde_json::json!({ "id": id, "done": verb }), &line)
 }
 
 #[cfg(test)]

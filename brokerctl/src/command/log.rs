@@ -13,7 +13,7 @@ use crate::failure::Failure;
 use crate::output::json;
 use crate::session::Session;
 use crate::text::printable;
-use crate::time::rfc3339;
+use crate::time::{millis, rfc3339};
 
 /// Show or set the log level of nodes
 #[derive(Debug, Subcommand)]
@@ -95,8 +95,7 @@ impl Log {
             }
         };
         let changes = !filter.is_empty();
-        let mut api = Api::connect(&session.global).await?;
-        let mut gathered = api.ask_all(Scope::Cluster, Question::LogBy(filter)).await?;
+        let mut gathered = session.ask_cluster(Question::LogBy(filter)).await?;
         let mut nodes = BTreeMap::new();
         for (node, answer) in std::mem::take(&mut gathered.answers) {
             let Answer::LogsBy(filter) = answer else { return Err(Failure::unexpected()) };
@@ -164,7 +163,7 @@ impl LogLevel {
             room: room.unwrap_or_default(),
             kind: of.0.into(),
             value: of.1,
-            for_ms: u64::try_from(self.lasts.as_millis()).unwrap_or(u64::MAX),
+            for_ms: millis(self.lasts),
         };
         let changes = !order.level.is_empty();
         let mut api = Api::connect(&session.global).await?;

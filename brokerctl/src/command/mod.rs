@@ -19,6 +19,7 @@ mod data;
 mod doctor;
 mod exclusive;
 mod groups;
+mod identities;
 mod listeners;
 mod log;
 mod migrate;
@@ -180,34 +181,33 @@ impl Command {
             Self::Completions(completions) => completions.run(session, Args::command()),
         }
     }
-}
 
-impl Command {
     /// Whether the command prints rows, which `-o csv` requires.
     pub(crate) const fn has_rows(&self) -> bool {
         match self {
-            Self::Clients(clients) => clients.has_rows(),
-            Self::Sessions(sessions) => sessions.has_rows(),
-            Self::Subscriptions(subscriptions) => subscriptions.has_rows(),
-            Self::Topics(topics) => topics.has_rows(),
-            Self::Alarms(_) | Self::Tls(_) => true,
-            Self::Routes(routes) => routes.has_rows(),
-            Self::Exclusive(exclusive) => exclusive.has_rows(),
-            Self::Retainer(retainer) => retainer.has_rows(),
-            Self::Listeners(listeners) => listeners.has_rows(),
             Self::Bridges(bridges) => bridges.has_rows(),
-            Self::Conf(conf) => conf.has_rows(),
-            Self::Banned(banned) => banned.has_rows(),
-            Self::Audit(_) => true,
-            Self::Users(users) => users.has_rows(),
-            Self::Admins(admins) => matches!(admins, admins::Admins::List(_)),
-            Self::Authz(authz) => authz.has_rows(),
             Self::Broker(broker) => broker.has_rows(),
-            Self::Cluster(cluster::Cluster::Status)
+            Self::Listeners(listeners) => listeners.has_rows(),
+            Self::Users(users) => users.has_rows(),
+            Self::Admins(admins::Admins::List(_))
+            | Self::Alarms(_)
+            | Self::Audit(_)
+            | Self::Authz(authz::Authz::Rules(authz::rules::Rules::List(_)))
+            | Self::Banned(banned::Banned::List(_))
+            | Self::Clients(clients::Clients::List(_) | clients::Clients::Show { .. })
+            | Self::Cluster(cluster::Cluster::Status)
+            | Self::Conf(conf::Conf::Show { .. } | conf::Conf::Get { .. } | conf::Conf::Diff)
+            | Self::Exclusive(exclusive::Exclusive::List(_))
             | Self::Groups(groups::Groups::List(_))
             | Self::Node(node::Node::Status)
             | Self::Rebalance(rebalance::Rebalance::Status)
+            | Self::Retainer(retainer::Retainer::Topics { .. })
+            | Self::Routes(routes::Routes::List(_) | routes::Routes::Show { .. })
             | Self::Rules(rules::Rules::List)
+            | Self::Sessions(sessions::Sessions::List(_) | sessions::Sessions::Show { .. })
+            | Self::Subscriptions(subscriptions::Subscriptions::List(_) | subscriptions::Subscriptions::Show { .. })
+            | Self::Tls(_)
+            | Self::Topics(topics::Topics::List(_) | topics::Topics::Show { .. })
             | Self::Trace(trace::Trace::List) => true,
             _ => false,
         }

@@ -2,30 +2,17 @@
 
 use proto::admin::node_answer::Answer;
 use proto::admin::node_question::Question;
-use proto::admin::{Identities, IdentityQuestion, Nothing, Setting};
+use proto::admin::{Nothing, Setting};
 use proto::similar;
 
+use super::identities;
 use crate::api::Api;
 use crate::failure::Failure;
-
-async fn fetch_page(
-    api: &mut Api,
-    kind: &str,
-    tenant: &str,
-    question: IdentityQuestion,
-) -> Result<Identities, Failure> {
-    let question = IdentityQuestion { kind: kind.into(), tenant: tenant.into(), ..question };
-    match api.ask_local(Question::Identities(question)).await? {
-        Answer::Identities(page) => Ok(page),
-        _ => Err(Failure::unexpected()),
-    }
-}
 
 /// Fails unless all these groups exist.
 pub(super) async fn require_groups(api: &mut Api, tenant: &str, groups: &[String]) -> Result<(), Failure> {
     for name in groups.iter().filter(|name| !name.is_empty()) {
-        let question = IdentityQuestion { name: name.clone(), ..IdentityQuestion::default() };
-        if fetch_page(api, "group", tenant, question).await?.rows.is_empty() {
+        if identities::find(api, "group", tenant, name).await?.is_none() {
             return Err(unknown_group(api, tenant, name).await);
         }
     }
@@ -34,7 +21,7 @@ pub(super) async fn require_groups(api: &mut Api, tenant: &str, groups: &[String
 
 /// The error for a group that does not exist. Looks for a similar name among the first thousand groups.
 pub(super) async fn unknown_group(api: &mut Api, tenant: &str, name: &str) -> Failure {
-    let groups = fetch_page(api, "group", tenant, IdentityQuestion::default()).await.unwrap_or_default().rows;
+    let groups = identities::page(api, identities::question("group", tenant)).await.unwrap_or_default().rows;
     let of_tenant = if tenant.is_empty() { String::new() } else { format!(" in the tenant `{tenant}`") };
     let advice = match similar::nearest(name, groups.iter().map(|group| group.name.as_str())) {
         Some(guess) => format!("did you mean `{guess}`?"),
@@ -45,8 +32,7 @@ pub(super) async fn unknown_group(api: &mut Api, tenant: &str, name: &str) -> Fa
 
 /// Fails if no token can have this name: it is not a user, and no node accepts tokens.
 pub(super) async fn require_token_user(api: &mut Api, tenant: &str, name: &str) -> Result<(), Failure> {
-    let question = IdentityQuestion { name: name.into(), ..IdentityQuestion::default() };
-    if !fetch_page(api, "identity", tenant, question).await?.rows.is_empty() {
+    if identities::find(api, "identity", tenant, name).await?.is_some() {
         return Ok(());
     }
     let gathered = api.gather_from_all(Question::Settings(Nothing {})).await?;
@@ -65,7 +51,7 @@ pub(super) async fn require_tenant(api: &mut Api, tenant: &str) -> Result<(), Fa
         return Ok(());
     }
     for kind in ["identity", "group", "user"] {
-        if !fetch_page(api, kind, tenant, IdentityQuestion::default()).await?.rows.is_empty() {
+        if !identities::page(api, identities::question(kind, tenant)).await?.rows.is_empty() {
             return Ok(());
         }
     }

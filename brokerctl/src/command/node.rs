@@ -128,7 +128,5 @@ fn print(session: &mut Session<'_>, node: &str, drain: Drain) -> Result<(), Fail
     if session.global.output == Format::Json {
         return json(session.out, &row);
     }
-    let mut table = session.table(DrainRow::COLUMNS);
-    table.push(row.cells())?;
-    table.flush()
+    session.table(DrainRow::COLUMNS).print([row.cells()])
 }

@@ -11,9 +11,7 @@ use argon2::PasswordHasher;
 use argon2::password_hash::phc::PasswordHash;
 use serde::Serialize;
 
-use crate::args::Format;
 use crate::failure::Failure;
-use crate::output::json;
 use crate::session::Session;
 use crate::text::printable;
 use file::Change;
@@ -52,18 +50,13 @@ impl Passwd {
         check_name(&self.user)?;
         let line = if self.delete { None } else { Some(self.line(session.err)?) };
         let change = file::edit(&self.file, &self.user, line.as_deref())?;
-        match session.global.output {
-            Format::Json => json(session.out, &Document { user: &self.user, change }),
-            Format::Table => {
-                let done = match change {
-                    Change::Added => "added to",
-                    Change::Changed => "changed in",
-                    Change::Deleted => "deleted from",
-                };
-                let file = self.file.display().to_string();
-                Ok(writeln!(session.out, "{} {done} {}", printable(&self.user), printable(&file))?)
-            }
-        }
+        let done = match change {
+            Change::Added => "added to",
+            Change::Changed => "changed in",
+            Change::Deleted => "deleted from",
+        };
+        let text = format!("{} {done} {}", printable(&self.user), printable(&self.file.display().to_string()));
+        session.print(&Document { user: &self.user, change }, &text)
     }
 
     /// `name:hash`

@@ -75,9 +75,7 @@ impl Rebalance {
         if let Self::Start { evacuation: true, to, rate, .. } = self {
             return Node::Drain(DrainArgs::without_waiting(MoveArgs { rate, to: split_names(&to) })).run(session).await;
         }
-        if session.global.node.is_some() {
-            return Err(Failure::Usage("a rebalance applies to the whole cluster: leave out --node".into()));
-        }
+        session.refuse_node_flag("a rebalance applies to the whole cluster: leave out --node")?;
         let mut api = Api::connect(&session.global).await?;
         let sights = NodeReports::gather(&mut api).await?;
         match self {
@@ -121,26 +119,17 @@ impl Plan {
             let which = if self.transfers.is_empty() { "clients" } else { "connected clients" };
             writeln!(session.out, "no node has too many {which}")?;
         } else {
-            let mut table = session.table(&["FROM", "TO", "CLIENTS"]);
-            for one in &self.moves {
-                table.push(vec![one.from.clone(), one.to.clone(), one.clients.to_string()])?;
-            }
-            table.flush()?;
+            let rows = self.moves.iter().map(|one| vec![one.from.clone(), one.to.clone(), one.clients.to_string()]);
+            session.table(&["FROM", "TO", "CLIENTS"]).print(rows)?;
         }
         if self.transfers.is_empty() {
             return Ok(());
         }
         writeln!(session.out)?;
-        let mut table = session.table(&["FROM", "TO", "OFFLINE SESSIONS", "BRIDGES"]);
-        for one in &self.transfers {
-            table.push(vec![
-                one.from.clone(),
-                one.to.clone(),
-                one.sessions.to_string(),
-                one.bridges.len().to_string(),
-            ])?;
-        }
-        table.flush()
+        let cells = |one: &Transfer| {
+            vec![one.from.clone(), one.to.clone(), one.sessions.to_string(), one.bridges.len().to_string()]
+        };
+        session.table(&["FROM", "TO", "OFFLINE SESSIONS", "BRIDGES"]).print(self.transfers.iter().map(cells))
     }
 
     /// Returns false if the node's version moves only clients.
@@ -162,12 +151,8 @@ impl Plan {
             return Ok(true);
         }
         if clients > 0 {
-            drain::send_order(
-                api,
-                from,
-                DrainOrder { what: What::Start.into(), rate, references, clients, ..DrainOrder::default() },
-            )
-            .await?;
+            let order = DrainOrder { what: What::Start.into(), rate, references, clients, ..DrainOrder::default() };
+            drain::send_order(api, from, order).await?;
         }
         Ok(has_only_clients)
     }
@@ -224,11 +209,7 @@ fn status(session: &mut Session<'_>, sights: &NodeReports) -> Result<(), Failure
     if session.global.output == Format::Json {
         return json(session.out, &rows);
     }
-    let mut table = session.table(DrainRow::COLUMNS);
-    for row in rows {
-        table.push(row.cells())?;
-    }
-    table.flush()
+    session.table(DrainRow::COLUMNS).print(rows.iter().map(DrainRow::cells))
 }
 
 async fn stop(session: &mut Session<'_>, api: &mut Api, sights: &NodeReports) -> Result<(), Failure> {

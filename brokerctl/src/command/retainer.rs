@@ -16,6 +16,7 @@ use crate::output::{json, pairs};
 use crate::payload;
 use crate::session::Session;
 use crate::table::{self, Layout};
+use crate::text::counted;
 
 /// List, show and remove retained messages
 #[derive(Debug, Subcommand)]
@@ -95,10 +96,6 @@ impl Retainer {
             Self::Clean { filter } => clean(session, filter).await,
         }
     }
-
-    pub(super) const fn has_rows(&self) -> bool {
-        matches!(self, Self::Topics { .. })
-    }
 }
 
 #[derive(Debug, Serialize)]
@@ -112,8 +109,7 @@ struct InfoRow {
 }
 
 async fn info(session: &mut Session<'_>) -> Result<(), Failure> {
-    let mut api = Api::connect(&session.global).await?;
-    let gathered = api.ask_all(Scope::Cluster, Question::Retainer(Nothing {})).await?;
+    let gathered = session.ask_cluster(Question::Retainer(Nothing {})).await?;
     let mut rows = Vec::new();
     for (node, answer) in &gathered.answers {
         let Answer::Retainer(of) = answer else { return Err(Failure::unexpected()) };
@@ -182,15 +178,11 @@ struct CleanedDocument {
 }
 
 async fn clean(session: &mut Session<'_>, filter: Option<String>) -> Result<(), Failure> {
-    if session.global.node.is_some() {
-        // The other nodes would copy the deletions within moments.
-        let why = "`retainer clean` always applies to all nodes: leave out --node";
-        return Err(Failure::Usage(why.into()));
-    }
-    let mut api = Api::connect(&session.global).await?;
+    // The other nodes would copy the deletions within moments.
+    session.refuse_node_flag("`retainer clean` always applies to all nodes: leave out --node")?;
     let topic = filter.clone().filter(|filter| mqtt::topic::valid_name(filter));
     let list = ListQuestion { only: filter, ..ListQuestion::default() };
-    let gathered = api.ask_all(Scope::Cluster, Question::RetainerClean(list)).await?;
+    let gathered = session.ask_cluster(Question::RetainerClean(list)).await?;
     let mut document = CleanedDocument::default();
     let mut trouble = Vec::new();
     for (node, answer) in &gathered.answers {
@@ -205,11 +197,7 @@ async fn clean(session: &mut Session<'_>, filter: Option<String>) -> Result<(), 
     if let Some(topic) = topic.filter(|_| document.removed == 0 && trouble.is_empty()) {
         return Err(gathered.not_found(not_retained(&topic)));
     }
-    match session.global.output {
-        Format::Json => json(session.out, &document)?,
-        Format::Table if document.removed == 1 => writeln!(session.out, "removed 1 retained message")?,
-        Format::Table => writeln!(session.out, "removed {} retained messages", document.removed)?,
-    }
+    session.print(&document, &format!("removed {}", counted(document.removed, "retained message")))?;
     gathered.print_down_nodes(session.err)?;
     if !trouble.is_empty() {
         return Err(Failure::Failed(trouble.join("; ")));

@@ -17,6 +17,7 @@ use crate::failure::Failure;
 use crate::lists::{self, Selection};
 use crate::output::json;
 use crate::session::Session;
+use crate::text::counted;
 
 /// Route changes arrive within this time. A difference that lasts longer is an error.
 const SETTLE_TIME: Duration = Duration::from_secs(1);
@@ -59,10 +60,6 @@ impl Routes {
             Self::Check { fix } => check(session, fix).await,
         }
     }
-
-    pub(super) const fn has_rows(&self) -> bool {
-        matches!(self, Self::List(_) | Self::Show { .. })
-    }
 }
 
 /// A route that a node lacks, or holds although the owner does not have it.
@@ -88,23 +85,15 @@ struct Report {
 }
 
 async fn check(session: &mut Session<'_>, fix: bool) -> Result<(), Failure> {
-    if session.global.node.is_some() {
-        return Err(Failure::Usage("`routes check` compares all nodes: leave out --node".into()));
-    }
+    session.refuse_node_flag("`routes check` compares all nodes: leave out --node")?;
     let mut api = Api::connect(&session.global).await?;
     let (all, silent_at_first) = fetch_checksums(&mut api).await?;
-    let mut suspects = mismatches(&all);
-    let mut differences = BTreeSet::new();
-    if !suspects.is_empty() {
+    let suspects = lasting_mismatches(&mut api, &all).await?;
+    let mut differences = diff_routes(&mut api, &suspects).await?;
+    if !differences.is_empty() {
         tokio::time::sleep(SETTLE_TIME).await;
-        let again = self::mismatches(&fetch_checksums(&mut api).await?.0);
-        suspects.retain(|pair| again.contains(pair));
-        let first = diff_routes(&mut api, &suspects).await?;
-        if !first.is_empty() {
-            tokio::time::sleep(SETTLE_TIME).await;
-            let second = diff_routes(&mut api, &suspects).await?;
-            differences = first.intersection(&second).cloned().collect();
-        }
+        let again = diff_routes(&mut api, &suspects).await?;
+        differences.retain(|one| again.contains(one));
     }
     let fixed = fix && !differences.is_empty();
     if fixed {
@@ -135,7 +124,12 @@ async fn check(session: &mut Session<'_>, fix: bool) -> Result<(), Failure> {
 
 /// Pairs of owner and holder that disagree on the owner's routes, even after [`SETTLE_TIME`].
 pub(super) async fn disagreements(api: &mut Api) -> Result<BTreeSet<(String, String)>, Failure> {
-    let mut wrong = mismatches(&fetch_checksums(api).await?.0);
+    let (all, _) = fetch_checksums(api).await?;
+    lasting_mismatches(api, &all).await
+}
+
+async fn lasting_mismatches(api: &mut Api, first: &Checksums) -> Result<BTreeSet<(String, String)>, Failure> {
+    let mut wrong = mismatches(first);
     if !wrong.is_empty() {
         tokio::time::sleep(SETTLE_TIME).await;
         let again = mismatches(&fetch_checksums(api).await?.0);
@@ -211,11 +205,8 @@ fn print(session: &mut Session<'_>, report: &Report) -> Result<(), Failure> {
     if report.differences.is_empty() {
         return Ok(writeln!(session.out, "{}", agreement_text(report))?);
     }
-    let mut table = session.table(&["OWNER", "NODE", "WHAT", "TOPIC"]);
-    for one in &report.differences {
-        table.push(vec![one.owner.clone(), one.node.clone(), one.what.to_owned(), one.topic.clone()])?;
-    }
-    table.flush()?;
+    let cells = |one: &Difference| vec![one.owner.clone(), one.node.clone(), one.what.to_owned(), one.topic.clone()];
+    session.table(&["OWNER", "NODE", "WHAT", "TOPIC"]).print(report.differences.iter().map(cells))?;
     if report.fixed {
         writeln!(session.err, "announced again")?;
     }
@@ -224,7 +215,7 @@ fn print(session: &mut Session<'_>, report: &Report) -> Result<(), Failure> {
 
 /// For a single node, only states its number of routes, because there is no other node to agree with.
 fn agreement_text(Report { nodes, routes, complete, .. }: &Report) -> String {
-    let routes = if *routes == 1 { "1 route".to_owned() } else { format!("{routes} routes") };
+    let routes = counted(routes, "route");
     match (nodes, complete) {
         (1, true) => format!("1 node has {routes}"),
         (1, false) => format!("only 1 node answered, which has {routes}"),

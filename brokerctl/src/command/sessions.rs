@@ -1,16 +1,11 @@
 use clap::Subcommand;
-use proto::admin::Ordered;
-use proto::admin::node_answer::Answer;
 use proto::admin::node_question::Question;
 use proto::lists::SESSIONS;
-use serde::Serialize;
 
 use super::clients;
-use crate::api::{Api, Scope};
-use crate::args::Format;
+use crate::api::Api;
 use crate::failure::Failure;
 use crate::lists::{self, ListQuery, Selection};
-use crate::output::json;
 use crate::session::Session;
 use crate::text::printable;
 
@@ -55,10 +50,6 @@ impl Sessions {
             Self::Delete { client_id } => delete(session, client_id).await,
         }
     }
-
-    pub(super) const fn has_rows(&self) -> bool {
-        matches!(self, Self::List(_) | Self::Show { .. })
-    }
 }
 
 async fn show(session: &mut Session<'_>, client_id: String) -> Result<(), Failure> {
@@ -75,34 +66,14 @@ fn no_session(client_id: &str) -> String {
     format!("there is no session of `{client_id}`: search with `brokerctl sessions list --filter 'clientid=*PART*'`")
 }
 
-#[derive(Serialize)]
-struct Deleted<'a> {
-    clientid: &'a str,
-    deleted: bool,
-    nodes: Vec<&'a str>,
-}
-
 async fn delete(session: &mut Session<'_>, client_id: String) -> Result<(), Failure> {
-    let mut api = Api::connect(&session.global).await?;
-    let gathered = api.ask_all(Scope::Cluster, Question::SessionDelete(client_id.clone())).await?;
-    let mut nodes = Vec::new();
-    for (node, answer) in &gathered.answers {
-        match answer {
-            Answer::Ordered(Ordered { is_found: true, why }) if !why.is_empty() => {
-                return Err(Failure::Failed(format!("`{node}`: {why}")));
-            }
-            Answer::Ordered(Ordered { is_found: true, .. }) => nodes.push(node.as_str()),
-            _ => {}
-        }
-    }
+    let gathered = session.ask_cluster(Question::SessionDelete(client_id.clone())).await?;
+    let nodes = gathered.changed_nodes()?;
     if nodes.is_empty() {
         return Err(gathered.not_found(no_session(&client_id)));
     }
-    let name = printable(&client_id);
-    match session.global.output {
-        Format::Json => json(session.out, &Deleted { clientid: &client_id, deleted: true, nodes })?,
-        Format::Table => writeln!(session.out, "deleted the session of {name} on {}", printable(&nodes.join(", ")))?,
-    }
+    let line = format!("deleted the session of {} on {}", printable(&client_id), printable(&nodes.join(", ")));
+    session.print(&serde_json::json!({ "clientid": client_id, "deleted": true, "nodes": nodes }), &line)?;
     gathered.ensure_complete()
 }
 

@@ -1,15 +1,11 @@
 use clap::Subcommand;
-use proto::admin::node_answer::Answer;
+use proto::admin::SubscribeOrder;
 use proto::admin::node_question::Question;
-use proto::admin::{Ordered, SubscribeOrder};
 use proto::lists::SUBSCRIPTIONS;
 
 use super::clients::no_client;
-use crate::api::{Api, Scope};
-use crate::args::Format;
 use crate::failure::Failure;
 use crate::lists::{self, ListQuery, Selection};
-use crate::output::json;
 use crate::session::Session;
 use crate::text::printable;
 
@@ -78,10 +74,6 @@ impl Subscriptions {
             }
         }
     }
-
-    pub(super) const fn has_rows(&self) -> bool {
-        matches!(self, Self::List(_) | Self::Show { .. })
-    }
 }
 
 /// `done` holds the words for the message: what happened, and the preposition before the topic.
@@ -92,32 +84,16 @@ pub(super) async fn change(
     done: (&str, &str),
     missing: String,
 ) -> Result<(), Failure> {
-    let mut api = Api::connect(&session.global).await?;
-    let gathered = api.ask_all(Scope::Cluster, question).await?;
-    let mut nodes = Vec::new();
-    for (node, answer) in &gathered.answers {
-        match answer {
-            Answer::Ordered(Ordered { is_found: true, why }) if !why.is_empty() => {
-                return Err(Failure::Failed(format!("`{node}`: {why}")));
-            }
-            Answer::Ordered(Ordered { is_found: true, .. }) => nodes.push(node.as_str()),
-            _ => {}
-        }
-    }
+    let gathered = session.ask_cluster(question).await?;
+    let nodes = gathered.changed_nodes()?;
     if nodes.is_empty() {
         return Err(gathered.not_found(missing));
     }
     let (client_id, topic, (what, word)) = (&order.client_id, &order.topic, done);
-    match session.global.output {
-        Format::Json => json(
-            session.out,
-            &serde_json::json!({ "clientid": client_id, "topic": topic, "done": what, "nodes": nodes }),
-        )?,
-        Format::Table => {
-            let (client_id, topic, nodes) = (printable(client_id), printable(topic), nodes.join(", "));
-            writeln!(session.out, "{what} {client_id} {word} {topic} on {}", printable(&nodes))?;
-        }
-    }
+    let document = serde_json::json!({ "clientid": client_id, "topic": topic, "done": what, "nodes": nodes });
+    let line =
+        format!("{what} {} {word} {} on {}", printable(client_id), printable(topic), printable(&nodes.join(", ")));
+    session.print(&document, &line)?;
     // The change succeeded. Nodes of earlier versions refuse the question, but they do not have the client.
     if gathered.silent().iter().all(|one| one.refused) { Ok(()) } else { gathered.ensure_complete() }
 }

@@ -6,7 +6,6 @@ use proto::admin::node_answer::Answer;
 use proto::admin::node_question::Question;
 use proto::lists::{CERTIFICATES, TICKET_KEYS};
 
-use crate::api::{Api, Scope};
 use crate::failure::Failure;
 use crate::lists::{self, ListQuery, Selection};
 use crate::session::Session;
@@ -60,8 +59,7 @@ impl Tls {
 }
 
 async fn reload(session: &mut Session<'_>) -> Result<(), Failure> {
-    let mut api = Api::connect(&session.global).await?;
-    let gathered = api.ask_all(Scope::Cluster, Question::ReloadTls(Nothing {})).await?;
+    let gathered = session.ask_cluster(Question::ReloadTls(Nothing {})).await?;
     gathered.print_down_nodes(session.err)?;
     let failed = gathered.answers.iter().filter_map(|(node, answer)| match answer {
         Answer::Certificates(certificates) if certificates.why.is_empty() => None,

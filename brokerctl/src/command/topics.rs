@@ -52,10 +52,6 @@ impl Topics {
             Self::Watch(watch) => watch.run(session).await,
         }
     }
-
-    pub(super) const fn has_rows(&self) -> bool {
-        !matches!(self, Self::Watch(_))
-    }
 }
 
 #[cfg(test)]

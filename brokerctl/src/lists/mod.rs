@@ -7,10 +7,11 @@ mod sink;
 mod sorted;
 mod watch;
 
-use proto::lists::{List, Rows};
+use proto::lists::Rows;
 
 pub(crate) use once::{ListQuery, limit};
 pub(crate) use selection::{Selection, help};
+pub(crate) use sink::{Document, show};
 
 use self::selection::Plan;
 use crate::failure::Failure;
@@ -28,11 +29,6 @@ pub(crate) async fn list<R: Rows>(
     }
 }
 
-pub(crate) fn show<R>(session: &mut Session<'_>, list: &'static List<R>, node: &str, row: &R) -> Result<(), Failure> {
-    sink::print_row(session, list, node, row)
-}
-
-pub(crate) use sink::Document;
 #[cfg(test)]
 pub(crate) use tests::{render, render_one};
 

@@ -89,13 +89,8 @@ fn columns_by_name<R>(list: &'static List<R>, names: &[&str]) -> Vec<&'static Co
     names.iter().filter_map(|name| list.columns.iter().find(|column| column.name == *name)).collect()
 }
 
-/// Prints one row with all columns, for `show`.
-pub(super) fn print_row<R>(
-    session: &mut Session<'_>,
-    list: &'static List<R>,
-    node: &str,
-    row: &R,
-) -> Result<(), Failure> {
+/// Prints one row with all columns.
+pub(crate) fn show<R>(session: &mut Session<'_>, list: &'static List<R>, node: &str, row: &R) -> Result<(), Failure> {
     if session.global.csv {
         let mut sink = Sink::new(session, list, &[])?;
         sink.push(node, row)?;

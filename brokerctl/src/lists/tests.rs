@@ -1,5 +1,6 @@
 #![allow(clippy::unwrap_used, clippy::expect_used)]
 use clap::Parser;
+use proto::lists::List;
 
 use super::sink::Sink;
 use super::*;

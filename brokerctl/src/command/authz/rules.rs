@@ -4,15 +4,13 @@ use std::path::PathBuf;
 
 use clap::Subcommand;
 use proto::admin::identity_order::What;
-use proto::admin::node_answer::Answer;
-use proto::admin::node_question::Question;
-use proto::admin::{Identities, Identity, IdentityAbout, IdentityOrder, IdentityQuestion};
+use proto::admin::{Identity, IdentityAbout, IdentityOrder};
 use serde::Serialize;
 
 use crate::api::Api;
 use crate::args::Format;
-use crate::command::names;
 use crate::command::users::changes::{self, TenantArg};
+use crate::command::{identities, names};
 use crate::failure::Failure;
 use crate::output::json;
 use crate::rules;
@@ -109,10 +107,8 @@ impl Rules {
         let Some(file) = file else { return show(session, kind, name, tenant).await };
         let about = IdentityAbout { rules: rules::read(&file)?, ..IdentityAbout::default() };
         if about.rules.is_empty() && kind != ALL {
-            let question =
-                IdentityQuestion { name: name.clone(), tenant: tenant.clone(), ..IdentityQuestion::default() };
-            let found = fetch_page(&mut Api::connect(&session.global).await?, kind, question).await?;
-            if found.rows.is_empty() {
+            let mut api = Api::connect(&session.global).await?;
+            if identities::find(&mut api, kind, &tenant, &name).await?.is_none() {
                 let list = "`brokerctl authz rules list` shows the names that have rules";
                 return Err(Failure::NotFound(format!("{kind} `{name}` has no rules to remove: {list}")));
             }
@@ -138,18 +134,10 @@ fn document<'a>(of: &'a str, row: &'a Identity) -> Document<'a> {
     Document { of, client_id: name(CLIENT), user: name(USER), rules: rules_of(row) }
 }
 
-async fn fetch_page(api: &mut Api, kind: &str, question: IdentityQuestion) -> Result<Identities, Failure> {
-    match api.ask_local(Question::Identities(IdentityQuestion { kind: kind.into(), ..question })).await? {
-        Answer::Identities(page) => Ok(page),
-        _ => Err(Failure::unexpected()),
-    }
-}
-
 async fn show(session: &mut Session<'_>, kind: &str, name: String, tenant: String) -> Result<(), Failure> {
     let mut api = Api::connect(&session.global).await?;
-    let question = IdentityQuestion { name: name.clone(), tenant, ..IdentityQuestion::default() };
-    let found = fetch_page(&mut api, kind, question).await?;
-    let row = found.rows.into_iter().next().unwrap_or_else(|| Identity { name, ..Identity::default() });
+    let found = identities::find(&mut api, kind, &tenant, &name).await?;
+    let row = found.unwrap_or_else(|| Identity { name, ..Identity::default() });
     if session.global.output == Format::Json {
         return json(session.out, &document(kind, &row));
     }
@@ -167,16 +155,8 @@ async fn list(session: &mut Session<'_>, tenant: &str) -> Result<(), Failure> {
     let mut rows = Vec::new();
     let kinds = if tenant.is_empty() { &[CLIENT, USER, ALL][..] } else { &[USER] };
     for kind in kinds.iter().copied() {
-        let mut after = String::new();
-        loop {
-            let question = IdentityQuestion { after, tenant: tenant.to_owned(), ..IdentityQuestion::default() };
-            let found = fetch_page(&mut api, kind, question).await?;
-            rows.extend(found.rows.into_iter().filter(|row| !rules_of(row).is_empty()).map(|row| (kind, row)));
-            after = found.next;
-            if after.is_empty() {
-                break;
-            }
-        }
+        let all = identities::all(&mut api, kind, tenant).await?;
+        rows.extend(all.into_iter().filter(|row| !rules_of(row).is_empty()).map(|row| (kind, row)));
     }
     if rows.is_empty() {
         names::require_tenant(&mut api, tenant).await?;

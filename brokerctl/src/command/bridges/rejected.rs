@@ -8,10 +8,9 @@ use proto::admin::{RejectedMessages, RejectedOrder};
 
 use super::message::{self, Printer};
 use crate::api::{Api, Scope};
-use crate::args::Format;
+use crate::args::topic_filter;
 use crate::failure::Failure;
 use crate::lists;
-use crate::output::json;
 use crate::session::Session;
 use crate::text::printable;
 
@@ -41,7 +40,7 @@ enum Action {
   brokerctl -o json bridges rejected cloud list")]
     List {
         /// List only messages whose topic matches this filter
-        #[arg(long, value_name = "FILTER", value_parser = parse_filter)]
+        #[arg(long, value_name = "FILTER", value_parser = topic_filter)]
         topic: Option<String>,
     },
     /// Show a rejected message with its reason and payload
@@ -88,7 +87,7 @@ struct Messages {
     #[arg(long)]
     all: bool,
     /// Select the messages whose topic matches this filter
-    #[arg(long, value_name = "FILTER", value_parser = parse_filter)]
+    #[arg(long, value_name = "FILTER", value_parser = topic_filter)]
     topic: Option<String>,
 }
 
@@ -107,10 +106,6 @@ fn parse_uuid(text: &str) -> Result<String, &'static str> {
     let is_hex = text.bytes().all(|byte| byte == b'-' || byte.is_ascii_hexdigit());
     let is_uuid = is_hex && text.split('-').map(str::len).eq([8, 4, 4, 4, 12]);
     is_uuid.then(|| text.to_ascii_lowercase()).ok_or("not a UUID: copy the whole id from the list")
-}
-
-fn parse_filter(text: &str) -> Result<String, &'static str> {
-    mqtt::topic::valid_filter(text).then(|| text.to_owned()).ok_or("not a topic filter, such as 'sensors/#'")
 }
 
 impl Rejected {
@@ -225,10 +220,8 @@ async fn retry_or_drop(session: &mut Session<'_>, order: RejectedOrder) -> Resul
     if count > 0 || unknown == 0 {
         let verb = if order.what() == What::Drop { "dropped" } else { "retrying" };
         let (name, noun) = (&order.name, if count == 1 { "message" } else { "messages" });
-        match session.global.output {
-            Format::Json => json(session.out, &serde_json::json!({ "name": name, verb: count }))?,
-            Format::Table => writeln!(session.out, "{verb} {count} rejected {noun} of the bridge {}", printable(name))?,
-        }
+        let line = format!("{verb} {count} rejected {noun} of the bridge {}", printable(name));
+        session.print(&serde_json::json!({ "name": name, verb: count }), &line)?;
     }
     if unknown > 0 { Err(not_in_queue(&order, unknown)) } else { Ok(()) }
 }

@@ -9,15 +9,14 @@ use proto::admin::ForgetQuestion;
 use proto::admin::node_answer::Answer;
 use proto::admin::node_question::Question;
 use ring::rand::{SecureRandom, SystemRandom};
-use serde::Serialize;
+use serde_json::json;
 use tokio::time::{Instant, sleep};
 
 use super::node::{self, MoveArgs};
 use crate::api::{Api, Scope};
-use crate::args::Format;
 use crate::drain::{self, NodeReports};
 use crate::failure::Failure;
-use crate::output::json;
+use crate::payload::hex;
 use crate::session::Session;
 use crate::text::printable;
 
@@ -122,10 +121,7 @@ async fn leave(session: &mut Session<'_>, leaving: LeaveArgs) -> Result<(), Fail
         drain::wait(session, &mut api, &sights.local).await?;
     }
     api.leave().await?;
-    match session.global.output {
-        Format::Json => json(session.out, &Left { left: true }),
-        Format::Table => Ok(writeln!(session.out, "left the cluster")?),
-    }
+    session.print(&json!({ "left": true }), "left the cluster")
 }
 
 /// How long other nodes may take over the sessions of the member: `cluster.route_grace` and a minute, by default.
@@ -149,10 +145,7 @@ async fn force_leave(session: &mut Session<'_>, node: String) -> Result<(), Fail
     if let Some(why) = forget(&mut api, &node, false).await? {
         return Err(Failure::Failed(why));
     }
-    match session.global.output {
-        Format::Json => json(session.out, &serde_json::json!({ "removed": node })),
-        Format::Table => Ok(writeln!(session.out, "Remove the node from cluster successfully.")?),
-    }
+    session.print(&json!({ "removed": node }), "Remove the node from cluster successfully.")
 }
 
 /// Returns the reason if a node refuses to forget the member.
@@ -174,33 +167,23 @@ async fn forget(api: &mut Api, node: &str, is_trial: bool) -> Result<Option<Stri
     if is_known { Ok(None) } else { Err(Failure::NotFound(format!("there is no member `{node}`"))) }
 }
 
-#[derive(Serialize)]
-struct Left {
-    left: bool,
-}
-
 /// Joining and leaving need a connection to the node itself, because other nodes may not reach it.
 async fn connect_directly(session: &Session<'_>, word: &str) -> Result<Api, Failure> {
-    if session.global.node.is_some() {
-        let why = format!("`cluster {word}` needs a connection to the node itself: use --endpoint instead of --node");
-        return Err(Failure::Usage(why));
-    }
+    let why = format!("`cluster {word}` needs a connection to the node itself: use --endpoint instead of --node");
+    session.refuse_node_flag(&why)?;
     Api::connect(&session.global).await
 }
 
-#[derive(Serialize)]
-struct Key {
-    secret: String,
+fn keygen(session: &mut Session<'_>) -> Result<(), Failure> {
+    let secret = new_secret()?;
+    session.print(&json!({ "secret": secret }), &secret)
 }
 
-fn keygen(session: &mut Session<'_>) -> Result<(), Failure> {
+/// A value for `cluster.secret`.
+pub(super) fn new_secret() -> Result<String, Failure> {
     let mut bytes = [0; 32];
     SystemRandom::new()
         .fill(&mut bytes)
         .map_err(|_| Failure::Failed("cannot get random bytes from the system".into()))?;
-    let secret: String = bytes.iter().map(|byte| format!("{byte:02x}")).collect();
-    match session.global.output {
-        Format::Json => json(session.out, &Key { secret }),
-        Format::Table => Ok(writeln!(session.out, "{secret}")?),
-    }
+    Ok(hex(&bytes, ""))
 }

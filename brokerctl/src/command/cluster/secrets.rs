@@ -35,39 +35,34 @@ struct Row {
 }
 
 impl Secrets {
+    /// Nodes reload one after another. The connected node is last: when its active secret changes, it reopens the links
+    /// that carry the other nodes' answers.
     pub(super) async fn run(self, session: &mut Session<'_>) -> Result<(), Failure> {
-        match self {
-            Self::Reload => reload(session).await,
+        let Self::Reload = self;
+        let mut api = Api::connect(&session.global).await?;
+        let mut gathered = api.ask_all(Scope::Cluster, Question::Node(Nothing {})).await?;
+        let mut nodes: Vec<String> = std::mem::take(&mut gathered.answers).into_iter().map(|(node, _)| node).collect();
+        let here = api.local_name().await?;
+        nodes.sort_by_key(|node| *node == here);
+        let (mut rows, mut failed) = (Vec::new(), Vec::new());
+        for node in nodes {
+            match api.ask_one(&node, Question::ReloadSecrets(Nothing {})).await? {
+                Answer::Secrets(secrets) if secrets.why.is_empty() => rows.push(Row { node, secrets: secrets.ids }),
+                Answer::Secrets(secrets) => failed.push(format!("`{node}`: {}", secrets.why)),
+                _ => return Err(Failure::unexpected()),
+            }
         }
-    }
-}
-
-/// Nodes reload one after another. The connected node is last: when its active secret changes, it reopens the links
-/// that carry the other nodes' answers.
-async fn reload(session: &mut Session<'_>) -> Result<(), Failure> {
-    let mut api = Api::connect(&session.global).await?;
-    let mut gathered = api.ask_all(Scope::Cluster, Question::Node(Nothing {})).await?;
-    let mut nodes: Vec<String> = std::mem::take(&mut gathered.answers).into_iter().map(|(node, _)| node).collect();
-    let here = api.local_name().await?;
-    nodes.sort_by_key(|node| *node == here);
-    let (mut rows, mut failed) = (Vec::new(), Vec::new());
-    for node in nodes {
-        match api.ask_one(&node, Question::ReloadSecrets(Nothing {})).await? {
-            Answer::Secrets(secrets) if secrets.why.is_empty() => rows.push(Row { node, secrets: secrets.ids }),
-            Answer::Secrets(secrets) => failed.push(format!("`{node}`: {}", secrets.why)),
-            _ => return Err(Failure::unexpected()),
+        if session.global.output == Format::Json {
+            json(session.out, &rows)?;
+        } else {
+            for row in &rows {
+                writeln!(session.out, "{}: {}", printable(&row.node), printable(&row.secrets))?;
+            }
         }
-    }
-    if session.global.output == Format::Json {
-        json(session.out, &rows)?;
-    } else {
-        for row in &rows {
-            writeln!(session.out, "{}: {}", printable(&row.node), printable(&row.secrets))?;
+        gathered.print_down_nodes(session.err)?;
+        if failed.is_empty() {
+            return gathered.ensure_complete();
         }
+        Err(Failure::Failed(format!("the secrets are unchanged on {}", failed.join("; "))))
     }
-    gathered.print_down_nodes(session.err)?;
-    if failed.is_empty() {
-        return gathered.ensure_complete();
-    }
-    Err(Failure::Failed(format!("the secrets are unchanged on {}", failed.join("; "))))
 }

@@ -8,8 +8,9 @@ use proto::admin::node_question::Question;
 use proto::admin::{Member, Members, NodeRole, Nothing, Sight};
 use serde::Serialize;
 
-use crate::api::{Api, Scope};
+use crate::api::{Api, Gathered, Scope};
 use crate::args::Format;
+use crate::command::status::uptime;
 use crate::drain;
 use crate::failure::Failure;
 use crate::output::json;
@@ -19,18 +20,10 @@ use crate::table::{self, Layout};
 /// The connected node reports the members. Members that do not answer are listed with fewer details.
 pub(super) async fn status(session: &mut Session<'_>) -> Result<(), Failure> {
     let mut api = Api::connect(&session.global).await?;
-    let mut gathered = api.ask_all(Scope::Local, Question::Members(Nothing {})).await?;
-    let members = match gathered.answers.pop() {
-        Some((_, Answer::Members(members))) => members,
-        Some(_) => return Err(Failure::unexpected()),
-        None => return Err(gathered.ensure_complete().err().unwrap_or_else(Failure::unexpected)),
-    };
-    let sights = api.gather_from_all(Question::Sight(Nothing {})).await.map(|gathered| gathered.answers);
-    let sight = |(name, answer)| match answer {
-        Answer::Sight(sight) => Some((name, sight)),
-        _ => None,
-    };
-    print(session, members, sights.unwrap_or_default().into_iter().filter_map(sight).collect())
+    let answer = api.ask_all(Scope::Local, Question::Members(Nothing {})).await?.into_answer()?;
+    let Answer::Members(members) = answer else { return Err(Failure::unexpected()) };
+    let sights = api.gather_from_all(Question::Sight(Nothing {})).await.map(Gathered::into_sights);
+    print(session, members, sights.unwrap_or_default())
 }
 
 pub(super) fn print(
@@ -48,11 +41,9 @@ pub(super) fn print(
         .retain(|role| !matches!(&*role.role, "fenced" | "stopped") || nodes.iter().any(|node| node.name == role.name));
     for node in &mut nodes {
         if let Some(NodeRole { role, replica, zone, .. }) = roles.iter().find(|role| role.name == node.name).cloned() {
-            (node.role, node.replica, node.zone) = (
-                Some(role),
-                Some(replica).filter(|replica| !replica.is_empty()),
-                Some(zone).filter(|zone| !zone.is_empty()),
-            );
+            node.role = Some(role);
+            node.replica = Some(replica).filter(|replica| !replica.is_empty());
+            node.zone = Some(zone).filter(|zone| !zone.is_empty());
         }
     }
     render(Status { nodes, links, roles }, session.global.output, session.layout(), session.out)
@@ -103,7 +94,7 @@ impl MemberRow {
     fn new(sight: Option<&Sight>, member: Member) -> Self {
         let node = sight.and_then(|sight| sight.node.as_ref());
         Self {
-            uptime: node.map(|node| node.now.saturating_sub(node.started_at) / 1000),
+            uptime: node.map(uptime),
             clients: sight.map(drain::connected),
             drain: sight.and_then(|sight| sight.drain.as_ref()).map(|drain| drain.state.clone()),
             name: member.name,
@@ -122,14 +113,6 @@ impl MemberRow {
             role: None,
             replica: None,
             zone: None,
-        }
-    }
-
-    /// `up`, or `up, draining` during a drain.
-    fn display_state(&self) -> String {
-        match self.drain.as_deref() {
-            None | Some("off") => self.state.clone(),
-            Some(drain) => format!("{},{drain}", self.state),
         }
     }
 }
@@ -194,7 +177,7 @@ fn render(status: Status, format: Format, layout: Layout, out: &mut dyn Write) -
         let is_self = if row.is_self { "*" } else { "" };
         table.push(vec![
             row.name.clone(),
-            row.display_state(),
+            drain::member_state(&row.state, row.drain.as_deref()),
             row.address,
             row.version,
             row.generation.to_string(),
@@ -213,22 +196,17 @@ fn render(status: Status, format: Format, layout: Layout, out: &mut dyn Write) -
     }
     if status.roles.len() > 1 {
         writeln!(out)?;
-        let mut table = table::Writer::new(out, &["NODE", "ROLE", "REPLICA", "ZONE"], layout);
-        for NodeRole { name, role, replica, zone } in status.roles {
-            table.push(vec![name, role, replica, zone])?;
-        }
-        table.flush()?;
+        let cells = |NodeRole { name, role, replica, zone }| vec![name, role, replica, zone];
+        table::Writer::new(out, &["NODE", "ROLE", "REPLICA", "ZONE"], layout)
+            .print(status.roles.into_iter().map(cells))?;
     }
     let closed: Vec<LinkRow> = status.links.into_iter().filter(|link| !link.is_open).collect();
     if closed.is_empty() {
         return Ok(());
     }
     writeln!(out)?;
-    let mut table = table::Writer::new(out, &["NO LINK FROM", "TO", "GOSSIP", "REASON"], layout);
-    for link in closed {
-        table.push(vec![link.from, link.to, link.gossip, link.reason])?;
-    }
-    table.flush()
+    let rows = closed.into_iter().map(|link| vec![link.from, link.to, link.gossip, link.reason]);
+    table::Writer::new(out, &["NO LINK FROM", "TO", "GOSSIP", "REASON"], layout).print(rows)
 }
 
 #[cfg(test)]

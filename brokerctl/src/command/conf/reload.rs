@@ -14,7 +14,7 @@ use crate::args::Format;
 use crate::failure::Failure;
 use crate::output::{json, paragraph};
 use crate::session::Session;
-use crate::text::{printable, wrapped};
+use crate::text::{counted, printable, wrapped};
 
 #[derive(Debug, Serialize)]
 struct NodeReload {
@@ -140,7 +140,7 @@ fn render(nodes: &Nodes, out: &mut dyn Write) -> Result<(), Failure> {
             (false, false) => "would change",
             (false, true) => "would also change",
         };
-        paragraph(out, &format!("{}: {verb} {}", names.join(", "), count_keys(live.len())))?;
+        paragraph(out, &format!("{}: {verb} {}", names.join(", "), counted(live.len(), "key")))?;
         live.iter().try_for_each(|change| write_indented(out, &change.to_string()))?;
         named.extend(names);
     }
@@ -150,7 +150,7 @@ fn render(nodes: &Nodes, out: &mut dyn Write) -> Result<(), Failure> {
         paragraph(out, &format!("{}: {what}", unchanged.join(", ")))?;
     }
     for (names, pending) in changes(true) {
-        paragraph(out, &format!("{}: a restart is needed for {}", names.join(", "), count_keys(pending.len())))?;
+        paragraph(out, &format!("{}: a restart is needed for {}", names.join(", "), counted(pending.len(), "key")))?;
         pending.iter().try_for_each(|change| write_indented(out, &change.to_string()))?;
     }
     let warnings = valid().flat_map(|(name, node)| node.warnings.iter().map(move |warning| (name, warning)));
@@ -158,10 +158,6 @@ fn render(nodes: &Nodes, out: &mut dyn Write) -> Result<(), Failure> {
         warnings.iter().try_for_each(|warning| paragraph(out, &format!("{}: warning: {warning}", names.join(", "))))?;
     }
     Ok(())
-}
-
-fn count_keys(count: usize) -> String {
-    format!("{count} {}", if count == 1 { "key" } else { "keys" })
 }
 
 fn write_indented(out: &mut dyn Write, text: &str) -> Result<(), Failure> {

@@ -24,9 +24,7 @@ struct Imported {
 }
 
 pub(super) async fn import(session: &mut Session<'_>, path: &Path) -> Result<(), Failure> {
-    if session.global.node.is_some() {
-        return Err(Failure::Usage("an import goes to the node at --endpoint: leave out --node".into()));
-    }
+    session.refuse_node_flag("an import goes to the node at --endpoint: leave out --node")?;
     let source = open(path)?;
     let mut api = Api::connect(&session.global).await?;
     let reply = api.import(read_chunks(source)).await.map_err(|failure| match failure {

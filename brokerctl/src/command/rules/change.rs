@@ -5,12 +5,12 @@ use std::path::PathBuf;
 use proto::admin::node_answer::Answer;
 use proto::admin::node_question::Question;
 use proto::admin::rule_order::What;
-use proto::admin::{RuleOrder, Silent, Told};
+use proto::admin::{RuleOrder, Told};
 use serde_json::{Value, json};
 
 use super::file::{self, Flags, Keys};
 use super::show::{self, no_such_rule};
-use crate::api::{Api, Scope};
+use crate::api::{Api, ensure_replicated};
 use crate::args::Format;
 use crate::failure::Failure;
 use crate::output::{json, paragraph};
@@ -75,9 +75,7 @@ pub(super) async fn apply_change(
     id: String,
     definition: String,
 ) -> Result<(), Failure> {
-    if session.global.node.is_some() {
-        return Err(Failure::Usage("a stored rule is the same on all nodes: leave out --node".into()));
-    }
+    session.refuse_node_flag("a stored rule is the same on all nodes: leave out --node")?;
     let mut api = Api::connect(&session.global).await?;
     let question = Question::Rule(RuleOrder { what: what.into(), id: id.clone(), definition });
     let Answer::RuleChanged(changed) = api.ask_local(question).await? else { return Err(Failure::unexpected()) };
@@ -95,15 +93,7 @@ pub(super) async fn apply_change(
         What::Update | What::Nothing => "updated",
     };
     print_results(session, &id, done, &changed.nodes)?;
-    let silent = |told: Told| Silent {
-        reason: format!("{}; the change applies there once the link is back", told.error),
-        node: told.node,
-        refused: false,
-    };
-    let silent: Vec<_> = changed.nodes.into_iter().filter(|told| !told.error.is_empty()).map(silent).collect();
-    if !silent.is_empty() {
-        return Err(Failure::Partial(silent));
-    }
+    ensure_replicated(&changed.nodes)?;
     // Only the other nodes know whether they have the rule's bridges. The change holds even if they do not answer.
     if !matches!(what, What::Delete | What::Disable)
         && let Ok((rules, _)) = show::gather(session, Some(&id)).await
@@ -126,8 +116,7 @@ fn print_results(session: &mut Session<'_>, id: &str, done: &str, nodes: &[Told]
 }
 
 pub(super) async fn reset(session: &mut Session<'_>, id: &str) -> Result<(), Failure> {
-    let mut api = Api::connect(&session.global).await?;
-    let gathered = api.ask_all(Scope::Cluster, Question::RuleReset(id.to_owned())).await?;
+    let gathered = session.ask_cluster(Question::RuleReset(id.to_owned())).await?;
     let found = gathered.answers.iter().filter(|(_, answer)| matches!(answer, Answer::Ordered(it) if it.is_found));
     let nodes: Vec<_> = found.map(|(node, _)| Told { node: node.clone(), ..Told::default() }).collect();
     if nodes.is_empty() {

@@ -66,11 +66,7 @@ impl Health {
             }
         };
         let silent = gathered.silent().to_vec();
-        let sight = |(name, answer)| match answer {
-            Answer::Sight(sight) => Some((name, sight)),
-            _ => None,
-        };
-        let mut sights: Vec<(String, Sight)> = gathered.answers.into_iter().filter_map(sight).collect();
+        let mut sights = gathered.into_sights();
         if sights.iter().any(|(_, sight)| sight.alarms.is_none()) {
             fetch_legacy_alarms(api, &mut sights).await;
         }
@@ -115,11 +111,7 @@ impl Health {
             _ => writeln!(out)?,
         }
         let columns = &["NODE", "STATE", "VERSION", "UPTIME", "CLIENTS", "STORE", "ALARMS"];
-        let mut table = table::Writer::new(out, columns, layout);
-        for node in &self.nodes {
-            table.push(node.cells())?;
-        }
-        table.flush()?;
+        table::Writer::new(out, columns, layout).print(self.nodes.iter().map(NodeRow::cells))?;
         for node in &self.nodes {
             let Some(NoReplica { sessions, why }) = &node.no_copy else { continue };
             let text = format!("sessions of {} without a replica: {sessions}; {why}", node.name);
@@ -169,10 +161,7 @@ impl NodeRow {
     }
 
     fn cells(&self) -> Vec<String> {
-        let state = match self.drain.as_deref() {
-            None | Some("off") => self.state.clone(),
-            Some(drain) => format!("{},{drain}", self.state),
-        };
+        let state = drain::member_state(&self.state, self.drain.as_deref());
         let number = |number: Option<u64>| number.map(|number| number.to_string()).unwrap_or_default();
         vec![
             self.name.clone(),

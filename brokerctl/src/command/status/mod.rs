@@ -71,11 +71,9 @@ pub(super) async fn info(session: &Session<'_>) -> Result<NodeInfo, Failure> {
 }
 
 async fn fetch_info(api: &mut Api) -> Result<NodeInfo, Failure> {
-    let mut gathered = api.ask_all(Scope::Local, Question::Node(Nothing {})).await?;
-    match gathered.answers.pop() {
-        Some((_, Answer::Node(info))) => Ok(info),
-        Some(_) => Err(Failure::unexpected()),
-        None => Err(gathered.ensure_complete().err().unwrap_or_else(Failure::unexpected)),
+    match api.ask_all(Scope::Local, Question::Node(Nothing {})).await?.into_answer()? {
+        Answer::Node(info) => Ok(info),
+        _ => Err(Failure::unexpected()),
     }
 }
 

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use proto::admin::{Alarm, Sight, Silent};
 use serde::Serialize;
 
-#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
 pub(crate) struct Problem {
     /// `critical` or `warning`.
     pub(crate) severity: String,
@@ -65,10 +65,8 @@ pub(crate) fn problems(sights: &[(String, Sight)], silent: &[Silent], now: u64) 
         what: statement(silent),
         since: now,
         next: "brokerctl cluster status".into(),
-        nodes: Vec::new(),
         statement: statement(silent),
-        fields: BTreeMap::new(),
-        remedy: String::new(),
+        ..Problem::default()
     }));
     troubles.sort_by(|a, b| (&a.severity, a.since).cmp(&(&b.severity, b.since))); // `critical` sorts before `warning`
     troubles

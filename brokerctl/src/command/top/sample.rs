@@ -25,12 +25,11 @@ pub(super) struct Sample {
 
 impl Sample {
     pub(super) async fn take(api: &mut Api) -> Result<Self, Failure> {
-        let sights = api.ask_again(Scope::Cluster, Question::Sight(Nothing {})).await?.answers;
+        let sights = api.ask_again(Scope::Cluster, Question::Sight(Nothing {})).await?.into_sights();
         let at = Instant::now();
         let counters = api.ask_again(Scope::Cluster, Question::Metrics(Nothing {})).await?.answers;
         // Older nodes do not know this question. Their clients are missing.
         let clients = api.ask_again(Scope::Cluster, Question::TopClients(TOP_CLIENTS)).await?.answers;
-        let sight = |(node, answer)| if let Answer::Sight(sight) = answer { Some((node, sight)) } else { None };
         let numbers = |(node, answer)| match answer {
             Answer::Numbers(all) => Some((node, all.numbers.into_iter().map(|it| (it.name, it.value)).collect())),
             _ => None,
@@ -42,7 +41,7 @@ impl Sample {
         }
         Ok(Self {
             at,
-            reports: sights.into_iter().filter_map(sight).collect(),
+            reports: sights.into_iter().collect(),
             counters: counters.into_iter().filter_map(numbers).collect(),
             clients: named,
         })

@@ -11,7 +11,7 @@ use serde_json::{Value, json};
 use tokio::time::{Instant, sleep_until, timeout_at};
 
 use crate::api::{Api, Scope, ensure_complete};
-use crate::args::{Format, duration};
+use crate::args::{Format, duration, topic_filter};
 use crate::command::top::terminal::Terminal;
 use crate::failure::Failure;
 use crate::output::json;
@@ -40,7 +40,7 @@ fn parse_filter(text: &str) -> Result<String, &'static str> {
     if text.starts_with("$share/") {
         return Err("no topic begins with $share/: leave out $share/GROUP/");
     }
-    mqtt::topic::valid_filter(text).then(|| text.to_owned()).ok_or("not a topic filter, such as 'sensors/#'")
+    topic_filter(text)
 }
 
 /// The sum of all reads.

@@ -12,7 +12,7 @@ use crate::time::rfc3339;
 
 const COLUMNS: &[&str] = &["NAME", "STATE", "NODES", "LINES", "LOST", "UNTIL"];
 
-#[derive(Debug, Serialize)]
+#[derive(Debug, Default, Serialize)]
 pub(super) struct TraceRow {
     name: String,
     kind: String,
@@ -32,13 +32,8 @@ pub(super) fn merge_row(rows: &mut BTreeMap<String, TraceRow>, node: &str, trace
         name: trace.name,
         kind: trace.kind,
         value: trace.value,
-        running: false,
-        nodes: Vec::new(),
-        lines: 0,
-        bytes: 0,
-        lost: 0,
         since: trace.since,
-        until: 0,
+        ..TraceRow::default()
     });
     row.running |= trace.is_running;
     row.nodes.push(node.to_owned());

@@ -13,6 +13,7 @@ use super::list::{TraceRow, merge_row};
 use crate::api::{Api, Gathered, Scope};
 use crate::args::duration;
 use crate::failure::Failure;
+use crate::time::millis;
 
 /// The limits of a trace.
 #[derive(Debug, Args)]
@@ -46,7 +47,7 @@ impl Limits {
             kind: kind.into(),
             value: value.into(),
             payload: self.payload,
-            for_ms: u64::try_from(self.lasts.as_millis()).unwrap_or(u64::MAX),
+            for_ms: millis(self.lasts),
             lines: self.lines,
             ..TraceOrder::default()
         }

@@ -7,16 +7,17 @@ use std::path::Path;
 use std::pin::pin;
 
 use files::Others;
-use proto::admin::{IdentitiesChanged, IdentityImport, IdentityOrder, ImportedIdentity};
+use proto::admin::{IdentityImport, IdentityOrder, ImportedIdentity, Told};
 
 use super::changes;
 use super::import::parsed::Entry;
 use super::import::upload::{BATCH_SIZE, duplicate_names, print_errors, print_truncated, upload_all};
 use super::secrets::Secrets;
-use crate::api::Api;
+use crate::api::{Api, ensure_replicated};
 use crate::command::names::require_groups;
 use crate::failure::Failure;
 use crate::session::Session;
+use crate::text::counted;
 
 /// Enough for millions of names.
 const MAX_FILE_SIZE: u64 = 64 << 20;
@@ -67,8 +68,7 @@ pub(super) async fn add(session: &mut Session<'_>, path: &Path, order: IdentityO
     print_truncated(&mut **err, &lines)?;
     let unchanged =
         if lines.is_empty() { String::new() } else { format!(", {} existed and are unchanged", lines.len()) };
-    let users = if secrets.count == 1 { "user" } else { "users" };
-    writeln!(err, "{} {users} added{unchanged}", secrets.count)?;
+    writeln!(err, "{} added{unchanged}", counted(secrets.count, "user"))?;
     let Added { without_group, failed, unresponsive } = added?;
     ended?;
     if without_group > 0 {
@@ -81,7 +81,7 @@ pub(super) async fn add(session: &mut Session<'_>, path: &Path, order: IdentityO
     if !failed.is_empty() {
         return Err(Failure::Failed(failed.join("; ")));
     }
-    changes::ensure_complete(&unresponsive)
+    ensure_replicated(unresponsive.values())
 }
 
 /// One user per line, and the lines that are probably not a name.
@@ -135,7 +135,7 @@ fn common_error(mistakes: &BTreeMap<usize, String>, users: usize) -> Option<&str
 struct Added {
     without_group: usize,
     failed: Vec<String>,
-    unresponsive: IdentitiesChanged,
+    unresponsive: BTreeMap<String, Told>,
 }
 
 async fn add_new(
@@ -144,7 +144,7 @@ async fn add_new(
     order: &IdentityOrder,
     secrets: &mut Secrets<'_>,
 ) -> Result<Added, Failure> {
-    let (mut added, mut silent) = (Added::default(), BTreeMap::new());
+    let mut added = Added::default();
     let mut interrupted = pin!(tokio::signal::ctrl_c());
     for users in users.chunks(BATCH_SIZE) {
         let place = |one: Option<&&Entry>| one.map(|one| one.place.clone()).unwrap_or_default();
@@ -168,10 +168,8 @@ async fn add_new(
         added.without_group += changed.rows.iter().filter(|row| !row.note.is_empty()).count();
         let refused = changed.rows.iter().filter(|row| !row.why.is_empty());
         added.failed.extend(refused.map(|row| format!("`{}`: {}", row.name, row.why)));
-        let failed = changed.nodes.into_iter().filter(|node| !node.error.is_empty());
-        silent.extend(failed.map(|node| (node.node.clone(), node)));
+        added.unresponsive.extend(changes::failed_nodes(changed.nodes));
     }
-    added.unresponsive.nodes = silent.into_values().collect();
     Ok(added)
 }
 

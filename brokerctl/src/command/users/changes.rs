@@ -4,17 +4,17 @@
 use proto::admin::identity_order::What;
 use proto::admin::node_answer::Answer;
 use proto::admin::node_question::Question;
-use proto::admin::{IdentitiesChanged, IdentityAbout, IdentityOrder, Silent};
+use proto::admin::{IdentitiesChanged, IdentityAbout, IdentityOrder, Told};
 use serde::Serialize;
 
 use super::{describe, list};
-use crate::api::Api;
+use crate::api::{Api, ensure_replicated};
 use crate::args::Format;
 use crate::command::names::{require_groups, require_tenant, require_token_user};
 use crate::failure::Failure;
 use crate::output::json;
 use crate::session::Session;
-use crate::text::printable;
+use crate::text::{counted, non_empty, printable};
 
 /// The tenant of a name: see `listeners.KIND.NAME.tenant`.
 #[derive(Clone, Debug, Default, clap::Args)]
@@ -92,16 +92,11 @@ pub(crate) fn print_result(session: &mut Session<'_>, changed: &IdentitiesChange
         return Err(if row.is_unknown { Failure::NotFound(why) } else { Failure::Failed(why) });
     }
     if session.global.output == Format::Json {
-        let error = |told: &str| (!told.is_empty()).then_some(told.to_owned());
-        let errors: Vec<_> = changed.nodes.iter().map(|node| error(&node.error)).collect();
-        let node = |(node, error)| {
-            let (node, error): (&proto::admin::Told, &Option<String>) = (node, error);
-            Node { node: &node.node, closed: node.closed, error: error.as_deref() }
-        };
-        let nodes = changed.nodes.iter().zip(&errors).map(node).collect();
+        let nodes = changed.nodes.iter();
+        let nodes = nodes.map(|it| Node { node: &it.node, closed: it.closed, error: non_empty(&it.error) }).collect();
         let document = Document { name: &row.name, credential: &row.credential, secret: &row.secret, nodes };
         json(session.out, &document)?;
-        return ensure_complete(changed);
+        return ensure_replicated(&changed.nodes);
     }
     if !row.secret.is_empty() {
         writeln!(session.err, "the secret of {}, which is not stored or shown again:", printable(&row.name))?;
@@ -110,8 +105,7 @@ pub(crate) fn print_result(session: &mut Session<'_>, changed: &IdentitiesChange
         for node in changed.nodes.iter().filter(|node| node.error.is_empty()) {
             let closed = match node.closed {
                 0 => String::new(),
-                1 => ", 1 connection closed".to_owned(),
-                closed => format!(", {closed} connections closed"),
+                closed => format!(", {} closed", counted(closed, "connection")),
             };
             writeln!(session.out, "{}: {}{closed}", printable(&node.node), printable(done))?;
         }
@@ -119,19 +113,12 @@ pub(crate) fn print_result(session: &mut Session<'_>, changed: &IdentitiesChange
     if !row.note.is_empty() {
         writeln!(session.err, "{}", printable(&row.note))?;
     }
-    ensure_complete(changed)
+    ensure_replicated(&changed.nodes)
 }
 
-/// Fails unless every running node has the change.
-pub(super) fn ensure_complete(changed: &IdentitiesChanged) -> Result<(), Failure> {
-    let failed = changed.nodes.iter().filter(|node| !node.error.is_empty());
-    let silent = |node: &proto::admin::Told| Silent {
-        node: node.node.clone(),
-        reason: format!("{}; the change applies there once the link is back", node.error),
-        refused: false,
-    };
-    let failed: Vec<Silent> = failed.map(silent).collect();
-    if failed.is_empty() { Ok(()) } else { Err(Failure::Partial(failed)) }
+/// The nodes that lack a change, by name.
+pub(super) fn failed_nodes(nodes: Vec<Told>) -> impl Iterator<Item = (String, Told)> {
+    nodes.into_iter().filter(|node| !node.error.is_empty()).map(|node| (node.node.clone(), node))
 }
 
 fn success_message(order: &IdentityOrder) -> String {

@@ -2,6 +2,8 @@
 
 use proto::admin::{IdentityAbout, IdentityOrder};
 
+use crate::text::counted;
+
 /// The properties of a user that differ, with their new values.
 pub(super) fn differences(before: &IdentityAbout, now: &IdentityAbout) -> String {
     let names = |names: &[String], none: &str| if names.is_empty() { none.to_owned() } else { names.join(" ") };
@@ -28,11 +30,7 @@ pub(super) fn rules_change(order: &IdentityOrder) -> String {
 }
 
 fn count_rules(about: &IdentityAbout) -> String {
-    match about.rules.len() {
-        0 => "no rules".to_owned(),
-        1 => "1 rule".to_owned(),
-        count => format!("{count} rules"),
-    }
+    if about.rules.is_empty() { "no rules".to_owned() } else { counted(about.rules.len(), "rule") }
 }
 
 #[test]

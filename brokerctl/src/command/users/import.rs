@@ -14,17 +14,15 @@ use std::collections::BTreeMap;
 use std::path::PathBuf;
 
 use files::Others;
-use proto::admin::{IdentitiesChanged, IdentityImport, Told};
+use proto::admin::IdentityImport;
 use serde::Serialize;
 
-use super::changes::{self, TenantArg};
-use crate::api::Api;
-use crate::args::Format;
+use super::changes::TenantArg;
+use crate::api::{Api, ensure_replicated};
 use crate::command::names::require_groups;
 use crate::failure::Failure;
-use crate::output::json;
 use crate::session::Session;
-use crate::text::printable;
+use crate::text::{counted, printable};
 use parsed::{Entry, Parsed};
 use upload::{duplicate_names, print_errors, upload_all};
 
@@ -134,8 +132,7 @@ impl Import {
             let what = "no group: only rules for their names or for all clients apply. Import with --group, or run";
             writeln!(session.err, "{without_rights} {who} {what}: brokerctl users edit --group GROUP NAME")?;
         }
-        let nodes: Vec<Told> = nodes.into_values().collect();
-        changes::ensure_complete(&IdentitiesChanged { rows: Vec::new(), nodes })
+        ensure_replicated(nodes.values())
     }
 
     fn read(&self, text: &str) -> Parsed {
@@ -169,13 +166,9 @@ impl Import {
             writeln!(session.err, "{}", printable(note))?;
         }
         let imported = found.users.len() - kept;
-        if session.global.output == Format::Json {
-            let document = Document { imported, kept, groups: found.groups.len(), dry_run: self.dry_run };
-            return json(session.out, &document);
-        }
+        let document = Document { imported, kept, groups: found.groups.len(), dry_run: self.dry_run };
         let would = if self.dry_run { "could be imported" } else { "imported" };
         let kept = if kept == 0 { String::new() } else { format!(", {kept} existed already and are unchanged") };
-        let users = if imported == 1 { "user" } else { "users" };
-        Ok(writeln!(session.out, "{imported} {users} {would}{kept}")?)
+        session.print(&document, &format!("{} {would}{kept}", counted(imported, "user")))
     }
 }

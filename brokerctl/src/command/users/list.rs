@@ -1,13 +1,11 @@
 use std::time::Duration;
 
-use proto::admin::node_answer::Answer;
-use proto::admin::node_question::Question;
 use proto::admin::{Identities, Identity, IdentityCredential, IdentityQuestion};
 use serde::Serialize;
 
 use crate::api::Api;
 use crate::args::{Format, lasting};
-use crate::command::names;
+use crate::command::{identities, names};
 use crate::failure::Failure;
 use crate::output::{json, pairs};
 use crate::session::Session;
@@ -143,7 +141,7 @@ impl List {
             ends_within_ms: self.ends_within.map_or(0, millis),
             ..IdentityQuestion::default()
         };
-        fetch(api, question).await
+        identities::page(api, question).await
     }
 
     /// Fails if the tenant or the group does not exist. A deleted group counts while it has members.
@@ -208,16 +206,8 @@ impl List {
     }
 }
 
-pub(super) async fn fetch(api: &mut Api, question: IdentityQuestion) -> Result<Identities, Failure> {
-    match api.ask_local(Question::Identities(question)).await? {
-        Answer::Identities(page) => Ok(page),
-        _ => Err(Failure::unexpected()),
-    }
-}
-
 pub(super) async fn find_user(api: &mut Api, name: &str, tenant: &str) -> Result<Identity, Failure> {
-    let question = IdentityQuestion { name: name.into(), tenant: tenant.into(), ..IdentityQuestion::default() };
-    let found = fetch(api, question).await?.rows.into_iter().next();
+    let found = identities::find(api, "", tenant, name).await?; // no kind means users
     found.ok_or_else(|| Failure::NotFound(format!("there is no user `{name}`")))
 }
 

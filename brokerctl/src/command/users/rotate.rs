@@ -8,18 +8,18 @@ use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use proto::admin::IdentityOrder;
 use proto::admin::identity_order::What;
-use proto::admin::{IdentitiesChanged, IdentityOrder};
 use serde::{Deserialize, Serialize};
 
 use super::changes::{self, TenantArg, new_order};
 use super::credential::CredentialArgs;
 use super::list;
-use crate::api::Api;
+use crate::api::{Api, ensure_replicated};
 use crate::args::lasting;
 use crate::failure::Failure;
 use crate::session::Session;
-use crate::time::millis;
+use crate::time::{millis, since_epoch};
 
 const BATCH_INTERVAL: Duration = Duration::from_millis(200);
 const MAX_BATCH: u32 = 1000;
@@ -79,13 +79,12 @@ impl Rotate {
     }
 
     fn order(&self, names: Vec<String>) -> IdentityOrder {
-        let now = std::time::SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default();
         IdentityOrder {
             names,
             keep_old_ms: millis(self.keep_old),
             tenant: self.whose.tenant.clone(),
             source: self.group.as_ref().map(|group| format!("group {group}")).unwrap_or_default(),
-            old_until: self.at_latest.map_or(0, |at_latest| millis(now + at_latest)),
+            old_until: self.at_latest.map_or(0, |at_latest| millis(since_epoch() + at_latest)),
             ..new_order(What::Rotate, String::new())
         }
     }
@@ -119,13 +118,7 @@ impl Rotate {
                 let refused = changed.rows.iter().filter(|row| !row.why.is_empty());
                 failed.extend(refused.map(|row| format!("`{}`: {}", row.name, row.why)));
                 // Unreachable nodes receive the change later. The rotation does not wait for them.
-                silent.extend(
-                    changed
-                        .nodes
-                        .into_iter()
-                        .filter(|node| !node.error.is_empty())
-                        .map(|node| (node.node.clone(), node)),
-                );
+                silent.extend(changes::failed_nodes(changed.nodes));
             }
             after = page.next;
             if after.is_empty() {
@@ -136,7 +129,7 @@ impl Rotate {
         if !failed.is_empty() {
             return Err(Failure::Failed(failed.join("; ")));
         }
-        changes::ensure_complete(&IdentitiesChanged { rows: Vec::new(), nodes: silent.into_values().collect() })
+        ensure_replicated(silent.values())
     }
 
     /// Returns the file, the id of the rotation, and the users that already have a new secret.
@@ -150,8 +143,7 @@ impl Rotate {
                 )),
                 _ => file_error(path, &error),
             })?;
-            let now = std::time::SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default();
-            return Ok((file, format!("rotation {}", now.as_millis()), HashSet::new()));
+            return Ok((file, format!("rotation {}", since_epoch().as_millis()), HashSet::new()));
         }
         let mut file =
             OpenOptions::new().read(true).append(true).open(path).map_err(|error| file_error(path, &error))?;

@@ -35,11 +35,11 @@ pub(super) fn read(text: &str) -> Parsed {
             found.errors.push(format!("role `{}`: this name is used twice", role.name));
         }
         match rules.for_role(role) {
-            Ok(lines) => found.groups.push(group(&role.name, lines)),
+            Ok(lines) => found.groups.push(Entry::with_rules(format!("role `{}`", role.name), &role.name, lines)),
             Err(why) => found.errors.push(format!("role `{}`: {why}", role.name)),
         }
     }
-    found.groups.push(Entry { place: "`defaultACLAccess`".into(), ..group(DEFAULT_GROUP, rules.defaults()) });
+    found.groups.push(Entry::with_rules("`defaultACLAccess`".into(), DEFAULT_GROUP, rules.defaults()));
     found.notes = rules.notes();
     let members = Members::new(&file);
     for (at, client) in (1..).zip(&file.clients) {
@@ -47,11 +47,6 @@ pub(super) fn read(text: &str) -> Parsed {
         found.users.push(Entry::new(format!("client {at} of the list"), identity(client, groups)));
     }
     found
-}
-
-fn group(name: &str, rules: Vec<String>) -> Entry {
-    let about = Some(IdentityAbout { rules, ..IdentityAbout::default() });
-    Entry::new(format!("role `{name}`"), ImportedIdentity { name: name.into(), about, ..ImportedIdentity::default() })
 }
 
 /// Names by descending priority, then by name. Of duplicates, only the first counts.

@@ -2,7 +2,7 @@
 //! `auth_clientid`) and their rules (`acl_mnesia`). Ignores all other data.
 
 use std::cmp::Reverse;
-use std::collections::{BTreeMap, HashSet};
+use std::collections::BTreeMap;
 
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
@@ -12,14 +12,15 @@ use serde_json::Value;
 
 use super::emqx;
 use super::parsed::{Entry, Parsed};
+use crate::payload::hex;
+use crate::rules::quoted;
 
 /// Every such file contains one of these.
 pub(super) const USER_KEYS: [&str; 3] = ["\"auth_mnesia\"", "\"auth_username\"", "\"auth_clientid\""];
 const SALT_LEN: usize = 4;
 
-#[derive(Deserialize)]
+#[derive(Default, Deserialize)]
 #[serde(default)]
-#[derive(Default)]
 struct File {
     auth_mnesia: Vec<User>,
     auth_username: Vec<User>,
@@ -109,7 +110,7 @@ fn decode_password(text: &str) -> Result<(String, Option<String>), String> {
         _ => None,
     };
     if let Some(algorithm) = algorithm {
-        let salt: String = salt.iter().map(|byte| format!("{byte:02x}")).collect();
+        let salt = hex(salt, "");
         return Ok((format!("${algorithm}:prefix:hex${salt}${rest}"), None));
     }
     let in_the_clear = rest.as_bytes().strip_prefix(salt).and_then(|rest| std::str::from_utf8(rest).ok());
@@ -130,7 +131,7 @@ fn import_rules(mut acls: Vec<Acl>, found: &mut Parsed) {
             (Some("deny"), _) | (None, Some(false)) => false,
             _ => return found.errors.push("`acl_mnesia`: a rule neither allows nor denies".into()),
         };
-        let topic = format!("\"{}\"", topic.replace('\\', "\\\\").replace('"', "\\\""));
+        let topic = quoted(&topic);
         let subscribe = if allows { "subscribe" } else { "subscribe-within" };
         let actions = match &*action {
             "pub" => vec!["publish"],
@@ -156,17 +157,12 @@ fn import_rules(mut acls: Vec<Acl>, found: &mut Parsed) {
             one.row.about.get_or_insert_default().rules = rules;
         }
     }
-    let row = |name: &str, rules| {
-        let about = Some(IdentityAbout { rules, ..IdentityAbout::default() });
-        Entry::new("`acl_mnesia`".into(), ImportedIdentity { name: name.into(), about, ..ImportedIdentity::default() })
-    };
+    let row = |name: &str, rules| Entry::with_rules("`acl_mnesia`".into(), name, rules);
     found.clients = of_clients.into_iter().map(|(name, rules)| row(&name, rules)).collect();
     found.all_clients = (!of_all.is_empty()).then(|| row("all", of_all)).into_iter().collect();
-    let strangers: HashSet<String> = of_users.into_keys().collect();
-    if !strangers.is_empty() {
-        found
-            .notes
-            .push(format!("rules of {} users were left out: the file does not have these users", strangers.len()));
+    if !of_users.is_empty() {
+        let count = of_users.len();
+        found.notes.push(format!("rules of {count} users were left out: the file does not have these users"));
     }
     found.notes.push(
         "if no rule of `acl_mnesia` matches, EMQX checks its `acl.conf`, and then `acl_nomatch`. Here access is \

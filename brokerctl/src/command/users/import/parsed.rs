@@ -1,6 +1,6 @@
 //! The users and rules parsed from a file of another broker.
 
-use proto::admin::ImportedIdentity;
+use proto::admin::{IdentityAbout, ImportedIdentity};
 
 #[derive(Debug, PartialEq)]
 pub(crate) struct Entry {
@@ -13,6 +13,12 @@ pub(crate) struct Entry {
 impl Entry {
     pub(crate) const fn new(place: String, row: ImportedIdentity) -> Self {
         Self { place, row, password: None }
+    }
+
+    /// A group, a client id or all clients, with their rules.
+    pub(super) fn with_rules(place: String, name: &str, rules: Vec<String>) -> Self {
+        let about = Some(IdentityAbout { rules, ..IdentityAbout::default() });
+        Self::new(place, ImportedIdentity { name: name.into(), about, ..ImportedIdentity::default() })
     }
 }
 

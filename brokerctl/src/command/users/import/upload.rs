@@ -10,8 +10,9 @@ use tokio::task::JoinSet;
 
 use super::parsed::Entry;
 use crate::api::Api;
+use crate::command::users::changes::failed_nodes;
 use crate::failure::Failure;
-use crate::text::printable;
+use crate::text::{counted, printable};
 
 /// This many rows fit into one request even with all optional fields.
 pub(crate) const BATCH_SIZE: usize = 500;
@@ -53,8 +54,7 @@ pub(crate) async fn upload_all(
         }
         asked.existing.extend(imported.kept.into_iter().map(|row| first + row as usize));
         asked.without_group += imported.without_rights;
-        let silent = imported.nodes.into_iter().filter(|node| !node.error.is_empty());
-        asked.unresponsive.extend(silent.map(|node| (node.node.clone(), node)));
+        asked.unresponsive.extend(failed_nodes(imported.nodes));
     }
 }
 
@@ -89,5 +89,5 @@ pub(crate) fn print_truncated(err: &mut dyn Write, lines: &[String]) -> Result<(
 /// Prints the errors in a file, and returns their count as a phrase.
 pub(crate) fn print_errors(err: &mut dyn Write, mistakes: &[String]) -> Result<String, Failure> {
     print_truncated(err, mistakes)?;
-    Ok(if mistakes.len() == 1 { "1 mistake".into() } else { format!("{} mistakes", mistakes.len()) })
+    Ok(counted(mistakes.len(), "mistake"))
 }

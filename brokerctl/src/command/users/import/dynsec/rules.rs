@@ -5,6 +5,7 @@ use std::cmp::Reverse;
 use std::collections::{BTreeSet, HashSet};
 
 use super::file::{Access, Acl, File, Role};
+use crate::rules::quoted;
 
 pub(super) struct Rules<'f> {
     file: &'f File,
@@ -148,8 +149,4 @@ fn has_kind(acl: &Acl, kind: &str) -> bool {
 
 const fn verdict(allows: bool) -> &'static str {
     if allows { "allow" } else { "deny" }
-}
-
-fn quoted(topic: &str) -> String {
-    format!("\"{}\"", topic.replace('\\', "\\\\").replace('"', "\\\""))
 }
