@@ -29,10 +29,6 @@ pub(super) fn system_level(topic: &str) -> Option<&str> {
     (is_literal(level) && !level.contains(['+', '#']) && !is_shared(&format!("{level}/"))).then_some(level)
 }
 
-pub(super) fn quoted(word: &str) -> String {
-    format!("\"{}\"", word.replace('\\', "\\\\").replace('"', "\\\""))
-}
-
 fn is_placeholder(level: &str) -> bool {
     matches!(level, "%c" | "%u")
 }

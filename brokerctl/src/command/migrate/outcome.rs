@@ -2,10 +2,8 @@
 
 use std::path::{Path, PathBuf};
 
-use ring::rand::{SecureRandom, SystemRandom};
 use serde::Serialize;
 
-use super::bridges::Bridge;
 use super::directory::Directory;
 use super::passwords::Passwords;
 use super::plan::Plan;
@@ -13,6 +11,7 @@ use super::render::{ConfigWriter, PASSWORDS, RULES, SECRET};
 use super::report::{Location, Remark, Report};
 use super::section::Section;
 use crate::args::Format;
+use crate::command::cluster::new_secret;
 use crate::failure::Failure;
 use crate::output::json;
 use crate::session::Session;
@@ -50,10 +49,9 @@ impl Outcome {
             directory.write(RULES, text, 0o640)?;
         }
         if self.plan.has_cluster {
-            directory.write(SECRET, &new_secret()?, 0o600)?;
+            directory.write(SECRET, &(new_secret()? + "\n"), 0o600)?;
         }
-        let passwords = self.plan.bridges.iter().filter_map(Bridge::password_file);
-        for (name, text) in passwords.chain(self.plan.sections.iter().flat_map(Section::secrets)) {
+        for (name, text) in self.plan.bridges.iter().chain(&self.plan.sections).flat_map(Section::secrets) {
             directory.write(&name, &text, 0o600)?;
         }
         // The URL of a webhook and a template can contain a token.
@@ -77,14 +75,6 @@ impl Outcome {
         }
         if report.lost.is_empty() { Ok(()) } else { Err(Failure::Warning) }
     }
-}
-
-fn new_secret() -> Result<String, Failure> {
-    let mut bytes = [0; 32];
-    SystemRandom::new()
-        .fill(&mut bytes)
-        .map_err(|_| Failure::Failed("cannot get random bytes from the system".into()))?;
-    Ok(bytes.iter().map(|byte| format!("{byte:02x}")).chain(["\n".to_owned()]).collect())
 }
 
 #[derive(Serialize)]

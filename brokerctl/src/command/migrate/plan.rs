@@ -3,7 +3,7 @@
 use std::collections::HashMap;
 use std::path::Path;
 
-use super::bridges::{Bridge, Bridges};
+use super::bridges::Bridges;
 use super::global::{Global, boolean};
 use super::lines::Line;
 use super::listener::Listener;
@@ -18,7 +18,8 @@ use crate::failure::Failure;
 
 pub(super) struct Plan {
     pub(super) listeners: Vec<Listener>,
-    pub(super) bridges: Vec<Bridge>,
+    /// The bridges that come from mosquitto.
+    pub(super) bridges: Vec<Section>,
     /// The bridges and rules that come from EMQX.
     pub(super) sections: Vec<Section>,
     pub(super) global: Global,

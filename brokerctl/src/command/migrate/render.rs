@@ -61,10 +61,7 @@ impl ConfigWriter<'_> {
             global.set("cluster", "secret_file", toml_path(&self.dir.join(SECRET))?);
         }
         text += &global.sections();
-        for bridge in &plan.bridges {
-            text += &bridge.section(self.dir)?;
-        }
-        for section in &plan.sections {
+        for section in plan.bridges.iter().chain(&plan.sections) {
             text += &section.text(self.dir)?;
         }
         Ok(text)

@@ -6,8 +6,9 @@
 use std::collections::BTreeSet;
 
 use super::acl::{Access, Acl, Rule};
-use super::filter::{allow_filter, deny_filter, is_shared, quoted, system_level};
+use super::filter::{allow_filter, deny_filter, is_shared, system_level};
 use super::report::Report;
+use crate::rules::quoted;
 
 /// brokerd reads files of up to 16 MiB.
 const MAX_RULES: usize = 150_000;

@@ -1,10 +1,14 @@
 //! A section such as `[bridges.NAME]` or `[auth.http]`, with the files for its secrets.
 
+use std::collections::HashSet;
 use std::path::{Path, PathBuf};
 
 use super::report::Remark;
 use super::toml_text::{commented_out, toml_path, toml_text};
 use crate::failure::Failure;
+
+/// Leaves space for a number that makes the name unique.
+const MAX_NAME: usize = 56;
 
 pub(super) enum Setting {
     Toml(String),
@@ -38,6 +42,11 @@ impl Section {
         self.set(key, toml_text(text));
     }
 
+    /// Puts a secret, if there is one, into a new file that `key` names.
+    pub(super) fn set_secret(&mut self, key: &'static str, extension: &'static str, text: Option<String>) {
+        self.keys.extend(text.map(|text| (key, Setting::Secret { extension, text })));
+    }
+
     fn noun(&self) -> &str {
         self.table.trim_end_matches('s')
     }
@@ -69,5 +78,24 @@ impl Section {
             return Ok(format!("\n{text}"));
         }
         Ok(commented_out(&format!("This {} is disabled", self.noun()), &self.disabled, &text))
+    }
+}
+
+/// The section names in use in one table.
+#[derive(Default)]
+pub(super) struct Names(HashSet<String>);
+
+impl Names {
+    /// Returns a valid and unique name. `fallback` replaces an empty one.
+    pub(super) fn reserve(&mut self, wanted: &str, fallback: &str) -> String {
+        let allowed = |c: char| if c.is_ascii_alphanumeric() || c == '_' { c } else { '-' };
+        let stem: String = wanted.chars().map(allowed).take(MAX_NAME).collect();
+        let stem = if stem.is_empty() { fallback.to_owned() } else { stem };
+        let (mut name, mut number) = (stem.clone(), 1);
+        while !self.0.insert(name.clone()) {
+            number += 1;
+            name = format!("{stem}-{number}");
+        }
+        name
     }
 }

@@ -2,20 +2,19 @@
 
 use std::collections::BTreeMap;
 use std::net::Ipv6Addr;
-use std::path::Path;
 
 use super::super::report::{Location, Remark, Report};
-use super::super::toml_text::{commented_out, toml_list, toml_path, toml_string};
+use super::super::section::Section;
+use super::super::toml_text::{toml_list, toml_string};
 use super::tls::Tls;
 use super::topics::Topic;
-use crate::failure::Failure;
 
 /// The limits of brokerd's configuration.
 pub(crate) const MAX_ADDRESSES: usize = 16;
 const MAX_TOPICS: usize = 256;
 
 #[derive(Default)]
-pub(crate) struct Bridge {
+pub(super) struct Bridge {
     pub(super) name: String,
     /// The name in mosquitto.
     pub(super) connection: String,
@@ -108,34 +107,22 @@ impl Bridge {
         self.addresses.iter().map(|address| format!("{scheme}://{address}")).collect()
     }
 
-    /// The name and the text of the file with the password.
-    pub(crate) fn password_file(&self) -> Option<(String, String)> {
-        self.password.as_ref().map(|(password, _)| (format!("bridge-{}.password", self.name), format!("{password}\n")))
-    }
-
-    /// The section for `brokerd.toml` in `dir`.
-    pub(crate) fn section(&self, dir: &Path) -> Result<String, Failure> {
-        let address = match &self.urls()[..] {
-            [only] => toml_string(only),
-            urls => toml_list(urls),
-        };
+    pub(super) fn into_section(self) -> Section {
+        let mut section = Section::new("bridges", self.name.clone());
+        match &self.urls()[..] {
+            [only] => section.set("address", toml_string(only)),
+            urls => section.set("address", toml_list(urls)),
+        }
         let topics: String = self.topics.iter().map(|topic| format!("  {},\n", topic.toml())).collect();
-        let protocol = if self.is_v5 { "5.0" } else { "3.1.1" };
-        let mut keys =
-            vec![("address", address), ("topic", format!("[\n{topics}]")), ("protocol", toml_string(protocol))];
-        keys.extend(self.client_id.as_deref().map(|id| ("remote_clientid", toml_string(id))));
-        keys.extend(self.username.as_deref().map(|name| ("remote_username", toml_string(name))));
-        if let Some((file, _)) = self.password_file() {
-            keys.push(("remote_password_file", toml_path(&dir.join(file))?));
-        }
-        keys.extend(self.tls.keys()?);
-        keys.extend(self.keys.clone());
-        let lines: String = keys.iter().map(|(key, value)| format!("{key} = {value}\n")).collect();
-        let text = format!("[bridges.{}]\n{lines}", self.name);
-        if self.disabled.is_empty() {
-            return Ok(format!("\n{text}"));
-        }
-        Ok(commented_out("This bridge is disabled", &self.disabled, &text))
+        section.set("topic", format!("[\n{topics}]"));
+        section.set("protocol", toml_string(if self.is_v5 { "5.0" } else { "3.1.1" }));
+        self.client_id.iter().for_each(|id| section.set("remote_clientid", toml_string(id)));
+        self.username.iter().for_each(|name| section.set("remote_username", toml_string(name)));
+        section.set_secret("remote_password_file", "password", self.password.map(|(password, _)| password));
+        self.tls.add_to(&mut section);
+        self.keys.into_iter().for_each(|(key, value)| section.set(key, value));
+        section.disabled = self.disabled;
+        section
     }
 }
 

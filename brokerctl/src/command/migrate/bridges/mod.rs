@@ -9,20 +9,21 @@ mod topics;
 
 use std::collections::HashMap;
 
-pub(super) use self::bridge::{Bridge, MAX_ADDRESSES, parse_address};
+use self::bridge::Bridge;
+pub(super) use self::bridge::{MAX_ADDRESSES, parse_address};
 pub(super) use self::tls::SYSTEM_CA_FILE;
 use super::lines::Line;
 use super::paths::Paths;
 use super::report::{Effect, Remark, Report};
+use super::section::{Names, Section};
 
 /// The limit of brokerd's configuration.
 pub(super) const MAX_BRIDGES: usize = 64;
-/// Leaves space for a number that makes the name unique.
-pub(super) const MAX_NAME: usize = 56;
 
 #[derive(Default)]
 pub(super) struct Bridges {
     all: Vec<Bridge>,
+    names: Names,
     /// The bridge to which the next lines of each file belong.
     current: HashMap<usize, usize>,
 }
@@ -47,14 +48,7 @@ impl Bridges {
     }
 
     fn begin(&mut self, line: &Line, report: &mut Report) {
-        let allowed = |c: char| if c.is_ascii_alphanumeric() || c == '_' { c } else { '-' };
-        let stem: String = line.word().chars().map(allowed).take(MAX_NAME).collect();
-        let stem = if stem.is_empty() { "bridge".to_owned() } else { stem };
-        let (mut name, mut number) = (stem.clone(), 1);
-        while self.all.iter().any(|other| other.name == name) {
-            number += 1;
-            name = format!("{stem}-{number}");
-        }
+        let name = self.names.reserve(line.word(), "bridge");
         if name != line.word() {
             report.note(&line.place, format!("`connection`: the bridge is called `{name}` in brokerd"));
         }
@@ -63,7 +57,7 @@ impl Bridges {
     }
 
     /// Fills in mosquitto's defaults, and disables the bridges that brokerd would refuse.
-    pub(super) fn finish(self, report: &mut Report) -> Vec<Bridge> {
+    pub(super) fn finish(self, report: &mut Report) -> Vec<Section> {
         let mut done: Vec<Bridge> = Vec::new();
         for mut bridge in self.all {
             bridge.finish(report);
@@ -77,6 +71,6 @@ impl Bridges {
             }
             done.push(bridge);
         }
-        done
+        done.into_iter().map(Bridge::into_section).collect()
     }
 }

@@ -8,8 +8,8 @@ use super::super::global::boolean;
 use super::super::lines::{FileRef, Line};
 use super::super::paths::Paths;
 use super::super::report::{Effect, Location, Remark, Report};
-use super::super::toml_text::{toml_list, toml_path};
-use crate::failure::Failure;
+use super::super::section::{Section, Setting};
+use super::super::toml_text::toml_list;
 
 /// The directory of the system's CAs, and brokerd's default file with the same certificates.
 const SYSTEM_CA_DIR: &str = "/etc/ssl/certs";
@@ -111,19 +111,14 @@ impl Tls {
         }
     }
 
-    /// The keys of brokerd, with their values in TOML.
-    pub(super) fn keys(&self) -> Result<Vec<(&'static str, String)>, Failure> {
-        let mut keys = Vec::new();
+    pub(super) fn add_to(self, section: &mut Section) {
         if !self.is_on() {
-            return Ok(keys);
+            return;
         }
-        for (key, file) in [("tls_ca", &self.ca_file), ("tls_certificate", &self.certificate), ("tls_key", &self.key)] {
-            if let Some(file) = file {
-                keys.push((key, toml_path(&file.path)?));
-            }
+        for (key, file) in [("tls_ca", self.ca_file), ("tls_certificate", self.certificate), ("tls_key", self.key)] {
+            section.keys.extend(file.map(|file| (key, Setting::Path(file.path))));
         }
-        keys.extend(self.alpn.as_ref().map(|name| ("tls_alpn", toml_list(&[name]))));
-        Ok(keys)
+        self.alpn.iter().for_each(|name| section.set("tls_alpn", toml_list(&[name])));
     }
 }
 

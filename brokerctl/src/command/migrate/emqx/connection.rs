@@ -3,6 +3,8 @@
 use super::super::bridges::parse_address;
 use super::super::lines::read_text;
 use super::super::paths::Paths;
+use super::super::section::Section;
+use super::super::toml_text::toml_list;
 use super::node::Node;
 use super::sources::resolve;
 
@@ -15,7 +17,7 @@ pub(super) const PUBLIC_HEADERS: [&str; 5] =
 pub(super) const CONNECTION_HEADERS: [&str; 2] = ["connection", "keep-alive"];
 pub(super) const RESERVED_HEADERS: [&str; 4] = ["content-length", "host", "transfer-encoding", "upgrade"];
 /// Below brokerd's limit for `headers_file`.
-pub(super) const MAX_HEADERS: usize = 60_000;
+const MAX_HEADERS: usize = 60_000;
 
 /// The error gives the reason why a setting has no translation, and the remedy. It never contains a secret.
 pub(super) type Translated<T> = Result<T, String>;
@@ -90,6 +92,19 @@ pub(super) fn password(node: &Node, paths: &Paths) -> Translated<Option<String>>
         return Err("a password file cannot hold `password`, because of its spaces or quotes: change it".into());
     }
     Ok(password)
+}
+
+/// Writes the public header lines into the section, and the secret ones into a file.
+pub(super) fn set_headers(section: &mut Section, public: &[String], secret: &[String]) -> Translated<()> {
+    if !public.is_empty() {
+        section.set("headers", toml_list(public));
+    }
+    let secret = secret.join("\n");
+    if secret.len() > MAX_HEADERS {
+        return Err(format!("the headers have more than {MAX_HEADERS} bytes: shorten them"));
+    }
+    section.set_secret("headers_file", "headers", Some(secret).filter(|it| !it.is_empty()));
+    Ok(())
 }
 
 pub(super) fn fits_secret_file(secret: &str) -> bool {

@@ -3,10 +3,11 @@
 
 use std::collections::BTreeSet;
 
-use super::super::filter::{allow_filter, deny_filter, quoted, system_level};
+use super::super::filter::{allow_filter, deny_filter, system_level};
 use super::super::report::{Location, Remark, Report};
 use super::subjects::{Facts, subjects};
 use super::term::{Term, atom, parse};
+use crate::rules::quoted;
 
 const SYSTEM_TOPICS_NOTE: &str = "EMQX also allows topics that begin with `$` here. In brokerd, a wildcard does not match them. \
                              If clients use `$aws/...`, add a rule such as `allow all all $aws/#` at this place of the new \

@@ -2,8 +2,8 @@
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
-use super::super::filter::quoted;
 use super::term::{Term, atom};
+use crate::rules::quoted;
 
 const ALL: &str = "all";
 

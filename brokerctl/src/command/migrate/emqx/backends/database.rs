@@ -59,7 +59,7 @@ fn address(node: &Node, usual_port: u16) -> Translated<String> {
 }
 
 fn set_connection(draft: &mut Draft<'_>, address: &str) -> Translated<()> {
-    draft.set_secret("password_file", "password", password(draft.node, draft.paths)?);
+    draft.section.set_secret("password_file", "password", password(draft.node, draft.paths)?);
     draft.set_timeout("query_timeout", "5s");
     if let Some(size) = draft.node.read("pool_size", number(1..=10_000)) {
         draft.section.set("connections", size);

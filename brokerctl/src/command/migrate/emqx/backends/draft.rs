@@ -8,7 +8,7 @@ use super::super::tls::{self, Options};
 use super::super::values::clamped_duration;
 use super::template;
 use crate::command::migrate::paths::Paths;
-use crate::command::migrate::section::{Section, Setting};
+use crate::command::migrate::section::Section;
 
 const MAX_TEMPLATE: usize = 16 << 10;
 
@@ -119,10 +119,6 @@ impl<'a> Draft<'a> {
         }
         self.section.set_text(key, text);
         Ok(())
-    }
-
-    pub(super) fn set_secret(&mut self, key: &'static str, extension: &'static str, text: Option<String>) {
-        self.section.keys.extend(text.map(|text| (key, Setting::Secret { extension, text })));
     }
 
     /// brokerd's default is shorter than EMQX's, so the key is always written.

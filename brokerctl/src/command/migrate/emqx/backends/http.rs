@@ -3,13 +3,12 @@
 use std::collections::BTreeMap;
 
 use super::super::connection::{
-    CONNECTION_HEADERS, MAX_HEADERS, PUBLIC_HEADERS, RESERVED_HEADERS, Translated, fits_secret_file, required,
+    CONNECTION_HEADERS, PUBLIC_HEADERS, RESERVED_HEADERS, Translated, fits_secret_file, required, set_headers,
     split_url, text,
 };
 use super::super::node::Node;
 use super::draft::{Draft, Purpose};
 use super::template::{constant, form_encoded, parts};
-use crate::command::migrate::toml_text::toml_list;
 
 const JSON: &str = "application/json";
 const FORM: &str = "application/x-www-form-urlencoded";
@@ -69,7 +68,7 @@ pub(super) fn translate(draft: &mut Draft<'_>) -> Translated<()> {
     if draft.purpose == Purpose::Login {
         draft.section.set("ignore_4xx", true);
     }
-    draft.set_secret("secret_file", "secret", secret);
+    draft.section.set_secret("secret_file", "secret", secret);
     write_headers(draft, &headers)?;
     draft.set_timeout("request_timeout", if draft.purpose == Purpose::Login { "5s" } else { "30s" });
     if !node.is("oauth2.enable", "true") {
@@ -168,13 +167,5 @@ fn write_headers(draft: &mut Draft<'_>, headers: &Fields) -> Translated<()> {
             None => public.push(format!("{name}: {value}")),
         }
     }
-    if !public.is_empty() {
-        draft.section.set("headers", toml_list(&public));
-    }
-    let secret = secret.join("\n");
-    if secret.len() > MAX_HEADERS {
-        return Err(format!("the headers have more than {MAX_HEADERS} bytes: shorten them"));
-    }
-    draft.set_secret("headers_file", "headers", Some(secret).filter(|it| !it.is_empty()));
-    Ok(())
+    set_headers(&mut draft.section, &public, &secret)
 }

@@ -30,7 +30,7 @@ impl Translator<'_> {
     /// Returns the rules that the bridge needs for its own topics.
     pub(super) fn add_bridge(&mut self, channel: &Channel<'_>) -> Vec<(Origin, rules::Definition)> {
         let origin = &channel.origin;
-        let name = self.bridge_names.reserve(&channel.name);
+        let name = self.bridge_names.reserve(&channel.name, "unnamed");
         let translated = if self.sinks.len() == MAX_BRIDGES {
             Err(format!("brokerd allows {MAX_BRIDGES} bridges: let several rules share an action"))
         } else {

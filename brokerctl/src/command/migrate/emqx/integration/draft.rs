@@ -11,7 +11,7 @@ use super::super::tls::{self, Options};
 use super::channel::Channel;
 use crate::command::migrate::paths::Paths;
 use crate::command::migrate::report::Report;
-use crate::command::migrate::section::{Section, Setting};
+use crate::command::migrate::section::Section;
 
 /// Settings that only describe a connection, or tune its pool, buffers and timers.
 const TUNING: &[&str] = &[
@@ -133,8 +133,7 @@ impl<'a> Draft<'a> {
             return password.map_or(Ok(()), |_| Err("the password has no user name: set `username`".into()));
         };
         self.section.set_text("remote_username", one_line(user, "username")?);
-        let file = password.map(|text| ("remote_password_file", Setting::Secret { extension: "password", text }));
-        self.section.keys.extend(file);
+        self.section.set_secret("remote_password_file", "password", password);
         Ok(())
     }
 

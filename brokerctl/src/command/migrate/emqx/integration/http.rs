@@ -5,11 +5,9 @@ use std::collections::BTreeMap;
 use rules::{Format, ShapeText, SinkKind};
 
 use super::super::connection::{
-    CONNECTION_HEADERS, MAX_HEADERS, PUBLIC_HEADERS, RESERVED_HEADERS, Translated, required, split_url, text,
+    CONNECTION_HEADERS, PUBLIC_HEADERS, RESERVED_HEADERS, Translated, required, set_headers, split_url, text,
 };
 use super::draft::Draft;
-use crate::command::migrate::section::Setting;
-use crate::command::migrate::toml_text::toml_list;
 
 pub(super) fn translate(draft: &mut Draft<'_>) -> Translated<()> {
     let (url, parameters) = (required(draft.connector, "url")?.trim(), draft.parameters);
@@ -92,15 +90,5 @@ pub(super) fn write_headers(draft: &mut Draft<'_>, headers: &BTreeMap<String, &s
         };
         return Err(format!("the header `{name}` {why}"));
     }
-    if !public.is_empty() {
-        draft.section.set("headers", toml_list(&public));
-    }
-    let text = secret.join("\n");
-    if text.len() > MAX_HEADERS {
-        return Err(format!("the headers have more than {MAX_HEADERS} bytes: shorten them"));
-    }
-    if !text.is_empty() {
-        draft.section.keys.push(("headers_file", Setting::Secret { extension: "headers", text }));
-    }
-    Ok(())
+    set_headers(&mut draft.section, &public, &secret)
 }

@@ -40,7 +40,7 @@ impl Translator<'_> {
 
     /// `failure` comments the rule out.
     pub(super) fn add_rule(&mut self, origin: &Origin, mut definition: Definition, failure: Option<Remark>) {
-        let name = self.rule_names.reserve(&definition.id);
+        let name = self.rule_names.reserve(&definition.id, "unnamed");
         if std::mem::replace(&mut definition.id, name.clone()) != name {
             self.report.notes.push(origin.remark(&format!("the rule is called `{name}` in brokerd")));
         }

@@ -1,15 +1,14 @@
 //! The state of the translation of EMQX's data integration.
 
-use std::collections::{HashMap, HashSet};
+use std::collections::HashMap;
 
 use rules::Sinks;
 use serde_json::Value as Json;
 
 use super::origin::Origin;
-use crate::command::migrate::bridges::MAX_NAME;
 use crate::command::migrate::paths::Paths;
 use crate::command::migrate::report::{Remark, Report};
-use crate::command::migrate::section::Section;
+use crate::command::migrate::section::{Names, Section};
 
 #[derive(Default)]
 pub(crate) struct Integration {
@@ -25,24 +24,6 @@ pub(super) enum Target {
     Action(Json),
     Disabled,
     NotTranslated,
-}
-
-/// The section names in use in one table.
-#[derive(Default)]
-pub(super) struct Names(HashSet<String>);
-
-impl Names {
-    pub(super) fn reserve(&mut self, wanted: &str) -> String {
-        let allowed = |c: char| if c.is_ascii_alphanumeric() || c == '_' { c } else { '-' };
-        let stem: String = wanted.chars().map(allowed).take(MAX_NAME).collect();
-        let stem = if stem.is_empty() { "unnamed".to_owned() } else { stem };
-        let (mut name, mut number) = (stem.clone(), 1);
-        while !self.0.insert(name.clone()) {
-            number += 1;
-            name = format!("{stem}-{number}");
-        }
-        name
-    }
 }
 
 pub(super) struct Translator<'a> {
