@@ -2,15 +2,15 @@
 
 use brokerd_access::auth::check_hash;
 use brokerd_access::identities::{
-    self, About, Identities, Key, Kind, NewCredential, NodeResults, Refusal, Row, Secret, admins, credential, orders,
+    self, About, Identities, Key, Kind, NodeResults, Refusal, Row, Secret, admins, orders,
 };
 use proto::admin as wire;
 use proto::admin::admin_order::What;
 use proto::admin::node_answer::Answer;
 use proto::admin::{AdminOrder, Administrator, LoginOrder, NodeAnswer};
 
-use super::answer::{refusal, single_page};
-use super::identities::NO_USER_DB;
+use super::answer::{UNSUPPORTED, refusal, single_page};
+use super::identities::{NO_USER_DB, no_randomness, node_results, password};
 use super::role::Role;
 
 /// Each change reads all administrators, so their number is limited.
@@ -30,7 +30,7 @@ pub(super) async fn handle_command(table: Option<&Identities>, order: AdminOrder
 pub(super) async fn handle_login(table: Option<&Identities>, login: LoginOrder) -> NodeAnswer {
     let Some(table) = table else { return refusal(NO_USER_DB) };
     let LoginOrder { order: Some(order), hash } = login else {
-        return refusal("unsupported request of another version");
+        return refusal(UNSUPPORTED);
     };
     if let Err(why) = check_hash(&hash) {
         return refusal(&why);
@@ -45,9 +45,7 @@ pub(super) async fn handle_login(table: Option<&Identities>, login: LoginOrder) 
 
 fn to_answer(done: Result<(String, NodeResults), Refusal>) -> NodeAnswer {
     let answer = match done {
-        Ok((token, told)) => {
-            wire::Admins { token, nodes: told.into_iter().map(node_result).collect(), ..Default::default() }
-        }
+        Ok((token, told)) => wire::Admins { token, nodes: node_results(told), ..Default::default() },
         Err(why) => wire::Admins { is_unknown: why == Refusal::Unknown, why: why.to_string(), ..Default::default() },
     };
     single_page(Answer::Admins(answer))
@@ -62,19 +60,6 @@ fn all_admins(table: &Identities) -> Vec<(Key, Row)> {
         after = next;
     }
     rows
-}
-
-fn node_result(heard: identities::NodeResult) -> wire::Told {
-    wire::Told { node: heard.node, error: heard.error.unwrap_or_default(), closed: heard.closed }
-}
-
-fn password(hash: String) -> Result<NewCredential, Refusal> {
-    let id = identities::new_id().ok_or_else(no_randomness)?;
-    Ok(NewCredential { id, kind: credential::Kind::Password, check: hash.into_bytes(), ..NewCredential::default() })
-}
-
-fn no_randomness() -> Refusal {
-    invalid("the system provides no random numbers")
 }
 
 fn invalid(why: &str) -> Refusal {

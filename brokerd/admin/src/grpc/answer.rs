@@ -16,7 +16,7 @@ use prost::Message;
 use proto::admin as wire;
 use proto::admin::node_answer::Answer;
 use proto::admin::node_question::Question;
-use proto::admin::{ListQuestion, NodeAnswer, NodeQuestion, PageCursor};
+use proto::admin::{ListQuestion, NodeAnswer, NodeQuestion};
 
 use super::asker::Dashboard;
 use super::bridges::{self, BridgeControl};
@@ -25,7 +25,7 @@ use super::export::Tables;
 use super::import::Import;
 use super::local::Local;
 use super::nodes::Nodes;
-use super::page::PageRequest;
+use super::page::{INVALID_CURSOR, PageRequest, cursor_after};
 use super::reload::{self, ReloadMode, Reloading};
 use super::rule_api::RuleControl;
 use super::stored_data::StoredData;
@@ -42,6 +42,7 @@ pub struct NodeInfo {
     pub started_at: u64,
 }
 
+pub(super) const UNSUPPORTED: &str = "unsupported request of another version";
 const NO_DASHBOARD: &str = "this node has no dashboard: set http.listen = \"127.0.0.1:18083\" in its configuration, and run `brokerctl conf reload`";
 
 pub struct ThisNode {
@@ -57,8 +58,8 @@ pub struct ThisNode {
     reloading: OnceLock<Weak<dyn Reloading>>,
     stored_data: Option<StoredData>,
     pub(super) outside: Option<Outside>,
-    identities: Option<Identities>,
-    audit: Option<Audit>,
+    pub(super) identities: Option<Identities>,
+    pub(super) audit: Option<Audit>,
     bridges: Option<Arc<dyn BridgeControl>>,
     rules: Option<Arc<dyn RuleControl>>,
     pub(super) dashboard: OnceLock<Arc<dyn Dashboard>>,
@@ -68,13 +69,12 @@ impl ThisNode {
     /// Creates a node that does not know the others yet.
     #[must_use]
     pub fn new(info: NodeInfo, local: Arc<dyn Local>) -> Self {
-        let (topics, sessions) = (NameCache::default(), NameCache::default());
         Self {
             info,
             local,
             nodes: OnceLock::new(),
-            topics,
-            sessions,
+            topics: NameCache::default(),
+            sessions: NameCache::default(),
             settings: Vec::new(),
             reloading: OnceLock::new(),
             stored_data: None,
@@ -147,14 +147,6 @@ impl ThisNode {
         self.stored_data.as_ref().map_or(self.info.started_at, |stored_data| stored_data.time.started_at())
     }
 
-    pub(super) const fn audit(&self) -> Option<&Audit> {
-        self.audit.as_ref()
-    }
-
-    pub(super) const fn identities(&self) -> Option<&Identities> {
-        self.identities.as_ref()
-    }
-
     pub(super) fn import(&self) -> Option<&Arc<dyn Import>> {
         self.stored_data.as_ref().map(|stored_data| &stored_data.import)
     }
@@ -164,8 +156,8 @@ impl ThisNode {
         let _ = self.nodes.set(Arc::downgrade(nodes));
     }
 
-    pub(super) fn nodes(&self) -> Option<&Weak<dyn Nodes>> {
-        self.nodes.get()
+    pub(super) fn nodes(&self) -> Option<Arc<dyn Nodes>> {
+        self.nodes.get()?.upgrade()
     }
 
     pub(super) fn name(&self) -> &str {
@@ -174,8 +166,7 @@ impl ThisNode {
 
     /// The known members, by name. Without a cluster, this is only the node itself.
     pub(super) fn members(&self) -> Vec<Member> {
-        let nodes = self.nodes.get().and_then(Weak::upgrade);
-        let mut members = nodes.map_or_else(|| vec![self.standalone_member()], |nodes| nodes.members());
+        let mut members = self.nodes().map_or_else(|| vec![self.standalone_member()], |nodes| nodes.members());
         members.sort_unstable_by(|a, b| a.name.cmp(&b.name));
         members
     }
@@ -212,10 +203,7 @@ impl ThisNode {
             Question::Node(_) => single_page(Answer::Node(self.info())),
             Question::Stats(_) => single_page(Answer::Numbers(convert::numbers(self.stats().await))),
             Question::Metrics(_) => single_page(Answer::Numbers(convert::numbers(self.metrics()))),
-            Question::Count(_) => {
-                let count = self.local.count().await;
-                single_page(Answer::Count(wire::Count { total: count.total, connected: count.connected }))
-            }
+            Question::Count(_) => single_page(Answer::Count(self.count().await)),
             Question::Members(_) => single_page(Answer::Members(self.member_rows())),
             Question::Listeners(_) => {
                 let rows = self.local.listeners().into_iter().map(convert::listener).collect();
@@ -241,13 +229,9 @@ impl ThisNode {
             Question::Subscriptions(list) => self.subscriptions(&list, None).await,
             Question::Topics(list) => self.topics(&list).await,
             Question::Listener(order) => {
-                let told = match convert::listener_command(&order) {
-                    Some(what) => self.local.control(&order.id, what).await,
-                    None => return refusal("unsupported request of another version"),
-                };
-                let is_found = !matches!(told, Err(ControlError::NotFound));
-                let why = told.err().map(|error| error.to_string()).unwrap_or_default();
-                single_page(Answer::Ordered(wire::Ordered { is_found, why }))
+                let Some(what) = convert::listener_command(&order) else { return refusal(UNSUPPORTED) };
+                let done = self.local.control(&order.id, what).await;
+                command_result(!matches!(done, Err(ControlError::NotFound)), done.err())
             }
             Question::Certificates(_) => single_page(self.certificates(Ok(self.local.certificates()))),
             Question::ReloadTls(_) => single_page(self.certificates(self.local.reload_certificates().await)),
@@ -284,11 +268,7 @@ impl ThisNode {
                 None => refusal("this node has no traces"),
             },
             Question::Identity(order) => {
-                let may_be_free = self.allows_unrestricted();
-                self.spawn_change(
-                    move |table| async move { identities::handle_command(&table, order, may_be_free).await },
-                )
-                .await
+                self.spawn_change(|table, may_be_free| identities::handle_command(table, order, may_be_free)).await
             }
             Question::Authz(ask) => authz::explain(&*self.local, &self.settings(), ask).await,
             Question::Scram(ask) => identities::scram(self.identities.as_ref(), &ask).await,
@@ -298,9 +278,7 @@ impl ThisNode {
             Question::Bans(list) => bans::list(self.identities.as_ref(), &list),
             Question::Identities(ask) => user_list::list(self.identities.as_ref(), &ask),
             Question::IdentityImport(rows) => {
-                let may_be_free = self.allows_unrestricted();
-                self.spawn_change(move |table| async move { user_import::import(&table, rows, may_be_free).await })
-                    .await
+                self.spawn_change(|table, may_be_free| user_import::import(table, rows, may_be_free)).await
             }
             Question::Admins(order) => admins::handle_command(self.identities.as_ref(), order).await,
             Question::Login(order) => admins::handle_login(self.identities.as_ref(), order).await,
@@ -339,7 +317,7 @@ impl ThisNode {
         {
             alone.routes = self.local.filter_counts().0;
         }
-        let view = self.nodes.get().and_then(Weak::upgrade).and_then(|nodes| nodes.view());
+        let view = self.nodes().and_then(|nodes| nodes.view());
         for member in members.iter_mut().filter(|member| member.state == MemberState::Down) {
             member.is_empty |= view.as_ref().is_some_and(|view| view.has_failed_over(&member.name));
         }
@@ -351,11 +329,7 @@ impl ThisNode {
 
     async fn reload_access(&self) -> wire::Reloaded {
         let of_dashboard = self.dashboard.get().map_or(Ok(()), |dashboard| dashboard.reload());
-        let reloaded = of_dashboard.and(self.local.reload_access().await);
-        let (numbers, error) = match reloaded {
-            Ok(figures) => (figures, String::new()),
-            Err(why) => (Vec::new(), why),
-        };
+        let (numbers, error) = split_error(of_dashboard.and(self.local.reload_access().await));
         wire::Reloaded { error, numbers: Some(convert::numbers(numbers)) }
     }
 
@@ -365,15 +339,20 @@ impl ThisNode {
         mine.map_or(MemberState::Up, |member| member.state)
     }
 
-    async fn node_summary(&self) -> wire::Sight {
+    async fn count(&self) -> wire::Count {
         let count = self.local.count().await;
+        wire::Count { total: count.total, connected: count.connected }
+    }
+
+    async fn node_summary(&self) -> wire::Sight {
+        let count = self.count().await;
         let (drain, server_reference) = match &self.outside {
             Some(outside) => (Some(outside.drain_state(String::new()).await), outside.server_reference.clone()),
             None => (None, String::new()),
         };
         wire::Sight {
             node: Some(self.info()),
-            count: Some(wire::Count { total: count.total, connected: count.connected }),
+            count: Some(count),
             drain,
             server_reference,
             members: self.members().into_iter().map(convert::member).collect(),
@@ -443,26 +422,19 @@ impl ThisNode {
             let rows = brokerd_base::blocking(has).await.unwrap_or_default().into_iter().collect();
             return single_page(Answer::Topics(wire::Topics { rows }));
         }
-        let Some(wanted) = PageRequest::parse(list) else {
-            return refusal("invalid cursor for this node");
-        };
+        let Some(wanted) = PageRequest::parse(list) else { return refusal(INVALID_CURSOR) };
         let page = self.topics.page(&self.local, wanted.cursor.after.as_deref(), wanted.rows).await;
-        let next = page.next.map(|after| PageCursor { after: Some(after), ..PageCursor::default() }.encode_to_vec());
-        let answer = Answer::Topics(wire::Topics { rows: page.rows });
+        let total = if list.total { page.total as u64 } else { 0 };
         NodeAnswer {
-            next: next.unwrap_or_default(),
-            total: if list.total { page.total as u64 } else { 0 },
-            ..single_page(answer)
+            next: cursor_after(page.next),
+            total,
+            ..single_page(Answer::Topics(wire::Topics { rows: page.rows }))
         }
     }
-}
 
-impl ThisNode {
     fn certificates(&self, result: Result<Vec<Certificate>, String>) -> Answer {
-        let (rows, why) = match result {
-            Ok(certificates) => (certificates.into_iter().map(convert::certificate).collect(), String::new()),
-            Err(why) => (Vec::new(), why),
-        };
+        let (certificates, why) = split_error(result);
+        let rows = certificates.into_iter().map(convert::certificate).collect();
         let keys = self.local.ticket_keys().into_iter();
         let ticket_keys = keys.map(|key| convert::ticket_key(key, &self.info.name)).collect();
         Answer::Certificates(wire::Certificates { rows, why, ticket_keys })
@@ -473,13 +445,14 @@ impl ThisNode {
     }
 
     /// Changes many rows of the user database, even if the caller disconnects. Stopping midway would leave half of the
-    /// change in this node's memory only.
-    async fn spawn_change<Work>(&self, work: impl FnOnce(Identities) -> Work) -> NodeAnswer
+    /// change in this node's memory only. `work` also gets the value of `auth.unrestricted_users`.
+    async fn spawn_change<Work>(&self, work: impl FnOnce(Identities, bool) -> Work) -> NodeAnswer
     where
         Work: Future<Output = NodeAnswer> + Send + 'static,
     {
-        let Some(table) = self.identities.clone() else { return refusal(identities::NO_USER_DB) };
-        let done = table.spawn(work(table.clone())).await;
+        let may_be_free = self.allows_unrestricted();
+        let Some(table) = &self.identities else { return refusal(identities::NO_USER_DB) };
+        let done = table.spawn(work(table.clone(), may_be_free)).await;
         done.unwrap_or_else(|_| refusal("an internal error ended the request: see the log"))
     }
 }
@@ -505,4 +478,18 @@ pub(super) fn single_page(answer: Answer) -> NodeAnswer {
 
 pub(super) fn refusal(why: &str) -> NodeAnswer {
     single_page(Answer::Error(why.into()))
+}
+
+/// The answer to a command: whether its object exists, and why it failed.
+pub(super) fn command_result(is_found: bool, error: Option<impl ToString>) -> NodeAnswer {
+    let why = error.map(|error| error.to_string()).unwrap_or_default();
+    single_page(Answer::Ordered(wire::Ordered { is_found, why }))
+}
+
+/// The value and the error as protobuf messages have them: one of the two is empty.
+pub(super) fn split_error<T: Default>(result: Result<T, String>) -> (T, String) {
+    match result {
+        Ok(value) => (value, String::new()),
+        Err(why) => (T::default(), why),
+    }
 }

@@ -72,14 +72,14 @@ impl Asker {
     /// The owner and the role of a token from `brokerctl admins`.
     #[must_use]
     pub fn role_of(&self, token: &str) -> Option<(String, Role)> {
-        let (name, role) = self.this.identities()?.role_of(token)?;
+        let (name, role) = self.this.identities.as_ref()?.role_of(token)?;
         Some((name, Role::parse(&role)?))
     }
 
     /// The password of an administrator, and the role.
     #[must_use]
     pub fn login(&self, name: &str) -> Option<(Login, Role)> {
-        let login = self.this.identities()?.login(name)?;
+        let login = self.this.identities.as_ref()?.login(name)?;
         let role = Role::parse(&login.role)?;
         Some((login, role))
     }
@@ -87,12 +87,12 @@ impl Asker {
     /// Whether people can have logins that are valid on all nodes.
     #[must_use]
     pub fn has_logins(&self) -> bool {
-        self.this.identities().is_some()
+        self.this.identities.is_some()
     }
 
     #[must_use]
     pub fn audit(&self) -> Option<&Audit> {
-        self.this.audit()
+        self.this.audit.as_ref()
     }
 
     #[must_use]

@@ -2,18 +2,17 @@
 
 use brokerd_base::audit::{Audit, Change, Page};
 use brokerd_base::time::wall_millis;
-use prost::Message;
 use proto::admin as wire;
 use proto::admin::ask_part::Part;
 use proto::admin::node_answer::Answer;
-use proto::admin::{AskPart, ListQuestion, NodeAnswer, PageCursor};
+use proto::admin::{AskPart, ListQuestion, NodeAnswer};
 use tokio::sync::mpsc;
 use tokio::time::Instant;
 use tonic::Status;
 
 use super::answer::{ThisNode, refusal, single_page};
 use super::caller::Principal;
-use super::page::PageRequest;
+use super::page::{INVALID_CURSOR, PageRequest, cursor_after};
 use super::permissions;
 use super::topics::NameFilter;
 
@@ -81,11 +80,9 @@ impl PendingAuditEntry {
         self.record();
     }
 
-    /// Records a change with a single answer.
-    pub(super) fn record_result<T>(mut self, answer: &Result<T, Status>) {
-        if let Err(status) = answer {
-            self.change.failure = status.message().to_owned();
-        }
+    /// Records a change with a single answer, and its error if it failed.
+    pub(super) fn record_result(mut self, error: Option<&str>) {
+        self.change.failure = error.unwrap_or_default().to_owned();
         self.record();
     }
 
@@ -135,8 +132,8 @@ impl PendingAuditEntry {
 impl ThisNode {
     /// The changes made through this node. If names are searched, there is one row for each match.
     pub(super) async fn audit_page(&self, list: &ListQuestion, is_wanted: Option<&NameFilter>) -> NodeAnswer {
-        let Some(wanted) = PageRequest::parse(list) else { return refusal("invalid cursor for this node") };
-        let Some(audit) = self.audit().cloned() else { return refusal("this node has no audit log") };
+        let Some(wanted) = PageRequest::parse(list) else { return refusal(INVALID_CURSOR) };
+        let Some(audit) = self.audit.clone() else { return refusal("this node has no audit log") };
         let has_names = is_wanted.is_some();
         let read = brokerd_base::blocking(move || {
             let after = wanted.cursor.after.as_deref();
@@ -147,13 +144,11 @@ impl ThisNode {
             Ok(Err(error)) => return refusal(&format!("cannot read its audit log: {error}")),
             Err(error) => return refusal(&error.to_string()),
         };
-        let next = next.map(|after| PageCursor { after: Some(after), ..PageCursor::default() }.encode_to_vec());
         let rows = match is_wanted {
             Some(is_wanted) => rows.into_iter().flat_map(|change| matching_rows(change, is_wanted)).collect(),
             None => rows.into_iter().map(row).collect(),
         };
-        let answer = single_page(Answer::Audit(wire::AuditRows { rows }));
-        NodeAnswer { next: next.unwrap_or_default(), ..answer }
+        NodeAnswer { next: cursor_after(next), ..single_page(Answer::Audit(wire::AuditRows { rows })) }
     }
 }
 

@@ -11,26 +11,24 @@ use proto::lists::Rows;
 
 use super::answer::{refusal, single_page};
 use super::identities::{MAX_ROWS, NO_USER_DB, node_results};
+use super::page::INVALID_CURSOR;
 
 /// Limit for a reason in bytes, because it must fit a line of a table.
 const MAX_REASON: usize = 256;
 
 pub(super) async fn handle_command(table: Option<&Identities>, order: BanOrder) -> NodeAnswer {
-    let Some(table) = table else { return refusal(NO_USER_DB) };
-    let banned = match parse_ban(&order) {
-        Ok(banned) => banned,
-        Err(why) => return refusal(&why),
-    };
-    let key = match banned.key_of(&order.tenant) {
-        Ok(key) => key,
-        Err(why) => return refusal(&format!("`{}`: {why}", printable(&order.who))),
-    };
+    execute(table, order).await.unwrap_or_else(|why| refusal(&why))
+}
+
+async fn execute(table: Option<&Identities>, order: BanOrder) -> Result<NodeAnswer, String> {
+    let table = table.ok_or(NO_USER_DB)?;
+    let key = parse_ban(&order)?.key_of(&order.tenant).map_err(|why| format!("`{}`: {why}", printable(&order.who)))?;
     let now = table.now();
     let until = match (order.until, order.for_ms) {
         (0, 0) => 0,
         (0, millis) => now.saturating_add(millis.saturating_mul(1000)),
         (until, _) if until.saturating_mul(1000) <= now => {
-            return refusal("the ban would have ended already: `until` is in the past");
+            return Err("the ban would have ended already: `until` is in the past".into());
         }
         (until, _) => until.saturating_mul(1000),
     };
@@ -59,7 +57,7 @@ pub(super) async fn handle_command(table: Option<&Identities>, order: BanOrder) 
             (wire::IdentityChanged { name, why, is_unknown, ..Default::default() }, Vec::new())
         }
     };
-    single_page(Answer::IdentitiesChanged(wire::IdentitiesChanged { rows: vec![row], nodes: node_results(nodes) }))
+    Ok(single_page(Answer::IdentitiesChanged(wire::IdentitiesChanged { rows: vec![row], nodes: node_results(nodes) })))
 }
 
 fn parse_ban(order: &BanOrder) -> Result<Banned, String> {
@@ -88,7 +86,7 @@ fn parse_ban(order: &BanOrder) -> Result<Banned, String> {
 
 pub(super) fn list(table: Option<&Identities>, list: &ListQuestion) -> NodeAnswer {
     let Some(table) = table else { return refusal(NO_USER_DB) };
-    let Ok(after) = std::str::from_utf8(&list.cursor) else { return refusal("invalid cursor for this node") };
+    let Ok(after) = std::str::from_utf8(&list.cursor) else { return refusal(INVALID_CURSOR) };
     let limit = if list.limit == 0 { MAX_ROWS } else { (list.limit as usize).min(MAX_ROWS) };
     let (now, (rows, next)) = (table.now(), table.bans_behind(after, limit));
     let view = |(key, row): (Key, Row)| {

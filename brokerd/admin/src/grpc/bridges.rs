@@ -9,7 +9,7 @@ use proto::admin::NodeAnswer;
 use proto::admin::node_answer::Answer;
 use proto::admin::node_question::Question;
 
-use super::answer::single_page;
+use super::answer::{command_result, single_page};
 
 /// This node's bridges to other brokers.
 pub trait BridgeControl: Send + Sync {
@@ -27,10 +27,7 @@ pub trait BridgeControl: Send + Sync {
 
 /// `None` if this node has no bridges.
 pub(super) async fn reply(bridges: Option<&dyn BridgeControl>, question: Question) -> NodeAnswer {
-    let ordered = |done: Option<Result<(), String>>| {
-        let is_found = done.is_some();
-        single_page(Answer::Ordered(wire::Ordered { is_found, why: done.and_then(Result::err).unwrap_or_default() }))
-    };
+    let ordered = |done: Option<Result<(), String>>| command_result(done.is_some(), done.and_then(Result::err));
     match (question, bridges) {
         (Question::BridgeSkip(name), Some(bridges)) => {
             ordered(bridges.skip(&name).await.map(|skipped| skipped.map_err(str::to_owned)))

@@ -1,6 +1,5 @@
 //! Checks whether another node has capacity for messages that this node cannot store.
 
-use std::sync::Weak;
 use std::time::Duration;
 
 use brokerd_cluster::MemberState;
@@ -16,7 +15,7 @@ const TIMEOUT: Duration = Duration::from_secs(1);
 impl ThisNode {
     /// Whether another member is serving and its store accepts messages.
     pub async fn has_room_elsewhere(&self) -> bool {
-        let Some(nodes) = self.nodes().and_then(Weak::upgrade) else { return false };
+        let Some(nodes) = self.nodes() else { return false };
         let others = nodes.members().into_iter().filter(|member| !member.is_self && member.state == MemberState::Up);
         let question = NodeQuestion { question: Some(Question::Node(Nothing {})) }.encode_to_vec();
         for other in others {

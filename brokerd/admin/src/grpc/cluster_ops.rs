@@ -14,7 +14,8 @@ use proto::admin::drain_order::What;
 use proto::admin::node_answer::Answer;
 use proto::admin::node_question::Question;
 
-use super::answer::{refusal, single_page};
+use super::answer::{UNSUPPORTED, command_result, refusal, single_page, split_error};
+use super::convert;
 use super::topics::NameCache;
 use crate::doctor::{Finding, Report};
 use crate::drain::{Drain, Order};
@@ -54,7 +55,6 @@ fn findings(Report { findings, checked }: Report) -> wire::Findings {
 }
 
 pub(super) fn alarms(alarms: Vec<Alarm>) -> wire::Alarms {
-    let number = |(name, value): (&str, u64)| wire::Number { name: name.into(), value };
     let row = |alarm: Alarm| wire::Alarm {
         name: alarm.name.into(),
         subject: alarm.subject,
@@ -64,7 +64,7 @@ pub(super) fn alarms(alarms: Vec<Alarm>) -> wire::Alarms {
         next: alarm.next,
         until: alarm.until.unwrap_or(0),
         statement: alarm.description.statement,
-        fields: alarm.description.fields.into_iter().map(number).collect(),
+        fields: convert::numbers(alarm.description.fields).numbers,
         remedy: alarm.description.remedy,
     };
     wire::Alarms { rows: alarms.into_iter().map(row).collect() }
@@ -86,10 +86,7 @@ impl Outside {
             Question::RoutesOf(list) => self.routes_of(&list).await,
             Question::RoutesFix(owner) => self.fix_routes(owner).await,
             Question::ReloadSecrets(_) => {
-                let (ids, why) = match (self.reload_secrets)().await {
-                    Ok(ids) => (ids, String::new()),
-                    Err(why) => (String::new(), why),
-                };
+                let (ids, why) = split_error((self.reload_secrets)().await);
                 single_page(Answer::Secrets(wire::Secrets { ids, why }))
             }
             _ => refusal("invalid request for the cluster"),
@@ -130,7 +127,7 @@ impl Outside {
                 self.drain.start(wanted).await.map_err(str::to_owned)
             }
             Ok(What::Stop) => self.drain.stop().await,
-            Err(_) => Err("unsupported request of another version".to_owned()),
+            Err(_) => Err(UNSUPPORTED.to_owned()),
         };
         self.drain_state(done.err().unwrap_or_default()).await
     }
@@ -150,9 +147,7 @@ impl Outside {
             }
             None => Err(ForgetError::Unknown),
         };
-        let is_found = done != Err(ForgetError::Unknown);
-        let why = done.err().map(|error| error.to_string()).unwrap_or_default();
-        single_page(Answer::Ordered(wire::Ordered { is_found, why }))
+        command_result(done != Err(ForgetError::Unknown), done.err())
     }
 
     async fn fix_routes(&self, owner: String) -> NodeAnswer {

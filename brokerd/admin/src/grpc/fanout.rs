@@ -14,7 +14,7 @@ use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 use tonic::Status;
 
-use super::answer::ThisNode;
+use super::answer::{ThisNode, refusal};
 use super::convert;
 use super::nodes::Nodes;
 use super::page::MAX_PAGE_ROWS;
@@ -178,10 +178,7 @@ impl Pager {
         // The cluster has its own deadline, which may be later.
         let asked = nodes.ask(name, question.encode_to_vec().into(), self.timeout);
         let bytes = tokio::time::timeout(self.timeout, asked).await.map_err(|_| AskError::Silent(name.clone()))??;
-        let garbled = |error| NodeAnswer {
-            answer: Some(Answer::Error(format!("its answer is unreadable: {error}"))),
-            ..NodeAnswer::default()
-        };
+        let garbled = |error| refusal(&format!("its answer is unreadable: {error}"));
         Ok(NodeAnswer::decode(bytes).unwrap_or_else(garbled))
     }
 

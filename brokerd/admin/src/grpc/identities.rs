@@ -3,8 +3,8 @@
 use brokerd_access::auth::{check_hash, check_rules, command, scram_salt, scram_verifier};
 use brokerd_access::identities::credential::Kind as CredentialKind;
 use brokerd_access::identities::{
-    self, About, BadName, EVERYBODY, Identities, Key, Kind, NewCredential, Overlap, Refusal, Row, Secret, Stamp,
-    orders, tokens,
+    self, About, BadName, EVERYBODY, Identities, Key, Kind, NewCredential, NodeResult, Overlap, Refusal, Row, Secret,
+    Stamp, orders, tokens,
 };
 use brokerd_base::time::wall_millis;
 use brokerd_config::printable;
@@ -13,7 +13,7 @@ use proto::admin::identity_order::What;
 use proto::admin::node_answer::Answer;
 use proto::admin::{IdentityOrder, NodeAnswer, ScramQuestion};
 
-use super::answer::{refusal, single_page};
+use super::answer::{UNSUPPORTED, refusal, single_page};
 
 /// Limit for the names in a command, and for the rows in an answer.
 pub(super) const MAX_ROWS: usize = 1000;
@@ -32,18 +32,18 @@ pub(super) fn parse_kind(text: &str) -> Option<Kind> {
 }
 
 /// Executes a command on all nodes. `may_be_free` is `auth.unrestricted_users`.
-pub(super) async fn handle_command(table: &Identities, mut order: IdentityOrder, may_be_free: bool) -> NodeAnswer {
-    let (Some(kind), Ok(what)) = (parse_kind(&order.kind), What::try_from(order.what)) else {
-        return refusal("unsupported request of another version");
-    };
+pub(super) async fn handle_command(table: Identities, order: IdentityOrder, may_be_free: bool) -> NodeAnswer {
+    execute(&table, order, may_be_free).await.unwrap_or_else(|why| refusal(&why))
+}
+
+async fn execute(table: &Identities, mut order: IdentityOrder, may_be_free: bool) -> Result<NodeAnswer, String> {
+    let kind = parse_kind(&order.kind).ok_or(UNSUPPORTED)?;
+    let what = What::try_from(order.what).map_err(|_| UNSUPPORTED)?;
     if order.names.len() > MAX_ROWS {
-        return refusal("a request can have at most 1,000 names");
+        return Err("a request can have at most 1,000 names".into());
     }
-    let checked = check(table, &order).await;
-    let proof = match checked.and_then(|proof| check_clients(kind, what, &order).map(|()| proof)) {
-        Ok(proof) => proof,
-        Err(why) => return refusal(&why),
-    };
+    let proof = check(table, &order).await?;
+    check_clients(kind, what, &order)?;
     if order.tokens_before == 0 {
         order.tokens_before = wall_millis(); // assumes that the token issuer's clock agrees
     }
@@ -53,11 +53,7 @@ pub(super) async fn handle_command(table: &Identities, mut order: IdentityOrder,
         _ => Key::of_tenant(kind, &order.tenant, name),
     };
     let named = order.names.iter();
-    let keys: Result<Vec<Key>, String> = named.map(|name| key(name).map_err(|why| wrong(name, why))).collect();
-    let mut keys = match keys {
-        Ok(keys) => keys,
-        Err(why) => return refusal(&why),
-    };
+    let mut keys = named.map(|name| key(name).map_err(|why| wrong(name, why))).collect::<Result<Vec<Key>, _>>()?;
     if kind == Kind::Identity && what == What::Delete {
         keys.extend(rules_of_names(table, &keys));
     }
@@ -85,15 +81,11 @@ pub(super) async fn handle_command(table: &Identities, mut order: IdentityOrder,
         }
     };
     let rows = order.names.iter().zip(done).map(changed).collect();
-    single_page(Answer::IdentitiesChanged(wire::IdentitiesChanged { rows, nodes: self::node_results(told) }))
+    Ok(single_page(Answer::IdentitiesChanged(wire::IdentitiesChanged { rows, nodes: node_results(told) })))
 }
 
 pub(super) fn node_results(told: identities::NodeResults) -> Vec<wire::Told> {
-    let heard = |heard: identities::NodeResult| wire::Told {
-        node: heard.node,
-        error: heard.error.unwrap_or_default(),
-        closed: heard.closed,
-    };
+    let heard = |NodeResult { node, error, closed }| wire::Told { node, error: error.unwrap_or_default(), closed };
     told.into_iter().map(heard).collect()
 }
 
@@ -107,11 +99,7 @@ async fn check(table: &Identities, order: &IdentityOrder) -> Result<Option<Verif
     }
     if let Some(about) = &order.about {
         check_rules(&about.rules)?;
-        let is_there =
-            |name: &String| Key::of_tenant(Kind::Group, &order.tenant, name).is_ok_and(|key| table.get(&key).is_some());
-        if let Some(name) = about.groups.iter().find(|name| !name.is_empty() && !is_there(name)) {
-            return Err(format!("there is no group `{name}`: check the name with `brokerctl groups list`"));
-        }
+        check_groups(table, &order.tenant, &about.groups)?;
     }
     let texts = order.about.iter().map(|about| &about.label).chain([&order.label]);
     if let Some(what) = texts.filter_map(|text| files::hidden(text)).next() {
@@ -136,15 +124,26 @@ async fn check(table: &Identities, order: &IdentityOrder) -> Result<Option<Verif
     }
     let name = order.names.first().map(String::as_str).unwrap_or_default();
     if let Some(scram) = scram_verifier(table, &identities::full_name(&order.tenant, name), &order.hash).await {
-        let is_of_one = order.names.len() == 1;
-        return if is_of_one {
-            Ok(Some((CredentialKind::Scram, scram?)))
-        } else {
-            Err("a salt belongs to one name".into())
-        };
+        if order.names.len() != 1 {
+            return Err("a salt belongs to one name".into());
+        }
+        return Ok(Some((CredentialKind::Scram, scram?)));
     }
     check_hash(&order.hash)?;
     Ok(Some((CredentialKind::Password, order.hash.clone().into())))
+}
+
+/// Refuses the names of groups that do not exist.
+pub(super) fn check_groups<'a>(
+    table: &Identities,
+    tenant: &str,
+    names: impl IntoIterator<Item = &'a String>,
+) -> Result<(), String> {
+    let is_there = |name: &String| Key::of_tenant(Kind::Group, tenant, name).is_ok_and(|key| table.get(&key).is_some());
+    match names.into_iter().find(|name| !name.is_empty() && !is_there(name)) {
+        Some(name) => Err(format!("there is no group `{name}`: check the name with `brokerctl groups list`")),
+        None => Ok(()),
+    }
 }
 
 /// The rules for the names of existing users, which end with the user. A later user of the same name must not inherit
@@ -217,9 +216,7 @@ fn apply_command(
             orders::edit(row, stamp, about(), parse_stamp(&order.seen)?)?;
             changed.note = no_group_hint(key, row);
         }
-        What::Nothing | What::RevokeTokens => {
-            return Err(Refusal::Wrong("unsupported request of another version".into()));
-        }
+        What::Nothing | What::RevokeTokens => return Err(Refusal::Wrong(UNSUPPORTED.into())),
     }
     Ok(changed)
 }
@@ -249,7 +246,7 @@ fn add_credential(
     stamp: Stamp,
     replaces: Option<Overlap>,
 ) -> Result<wire::IdentityChanged, Refusal> {
-    let secret = Secret::generate().ok_or_else(|| Refusal::Wrong("the system provides no random numbers".into()))?;
+    let secret = Secret::generate().ok_or_else(no_randomness)?;
     let (mut new, mut text) = (secret.credential(), secret.text);
     if let Some((kind, check)) = proof.cloned() {
         new = NewCredential { kind, check, ..new };
@@ -258,6 +255,15 @@ fn add_credential(
     let id = new.id.clone();
     orders::add(row, stamp, NewCredential { label: order.label.clone(), replaces, ..new })?;
     Ok(wire::IdentityChanged { credential: id, secret: text, ..Default::default() })
+}
+
+pub(super) fn password(hash: String) -> Result<NewCredential, Refusal> {
+    let id = identities::new_id().ok_or_else(no_randomness)?;
+    Ok(NewCredential { id, kind: CredentialKind::Password, check: hash.into_bytes(), ..NewCredential::default() })
+}
+
+pub(super) fn no_randomness() -> Refusal {
+    Refusal::Wrong("the system provides no random numbers".into())
 }
 
 pub(super) fn about_from_wire(about: wire::IdentityAbout) -> About {

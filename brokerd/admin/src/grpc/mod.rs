@@ -143,11 +143,9 @@ pub async fn serve_with(parts: AdminParts, tls: Option<Arc<Service>>) -> Result<
     if let Some(nodes) = &parts.nodes {
         parts.this_node.set_nodes(nodes);
     }
-    let admins = parts.this_node.identities().cloned();
-    let (endpoint, files) = (bound.endpoint, bound.files);
-    let query = query::Service { this: parts.this_node.clone(), nodes: parts.nodes.clone() };
-    let mut query = QueryServer::new(query).max_decoding_message_size(MAX_REQUEST);
-    let service = service::Service::new(parts.this_node, parts.nodes);
+    let admins = parts.this_node.identities.clone();
+    let service = service::Service { this: parts.this_node, nodes: parts.nodes };
+    let mut query = QueryServer::new(service.clone()).max_decoding_message_size(MAX_REQUEST);
     let mut admin = AdminServer::new(service).max_decoding_message_size(MAX_REQUEST);
     // Both services are always ready. The router of tonic would add axum to the build.
     let service = tower::service_fn(move |request: hyper::Request<tonic::body::Body>| {
@@ -169,7 +167,7 @@ pub async fn serve_with(parts: AdminParts, tls: Option<Arc<Service>>) -> Result<
             tracing::error!(%error, "the management API ended");
         }
     }));
-    Ok(Admin { endpoint, stop, task, _files: files })
+    Ok(Admin { endpoint: bound.endpoint, stop, task, _files: bound.files })
 }
 
 /// Lets a caller distinguish an invalid name from other refusals of a command.

@@ -1,6 +1,5 @@
 //! The gRPC service `Query`: requests to a single node. Its protobuf messages can gain new fields.
 
-use std::sync::Arc;
 use std::time::Duration;
 
 use brokerd_engine::worker::RefusedRequest;
@@ -14,17 +13,13 @@ use tonic::{Request, Response, Status};
 use super::answer::ThisNode;
 use super::authz;
 use super::caller::Principal;
-use super::nodes::Nodes;
+use super::permissions::Details;
 use super::role::Need;
+use super::service::Service;
 
 /// Timeout for a request to another node, which may wait for an external source.
 const TIMEOUT: Duration = Duration::from_secs(30);
 const UNSUPPORTED: &str = "the node does not know this question: upgrade it";
-
-pub(super) struct Service {
-    pub(super) this: Arc<ThisNode>,
-    pub(super) nodes: Option<Arc<dyn Nodes>>,
-}
 
 pub(super) fn serves_path(path: &str) -> bool {
     path.split('/').nth(1) == Some(query_server::SERVICE_NAME)
@@ -40,26 +35,18 @@ impl Query for Service {
             Some(question @ Question::Rebalance(_)) => (Need::Operate, question),
             _ => return Err(Status::unimplemented(UNSUPPORTED)),
         };
-        let audit = self.this.audit().filter(|_| matches!(question, Question::Rebalance(_)));
-        let entry = audit.map(|audit| {
-            super::audit_log::PendingAuditEntry::new(
-                audit.clone(),
-                &who,
-                ("rebalance start", String::new()),
-                <_>::default(),
-                &request.node,
-            )
-        });
+        let change = matches!(question, Question::Rebalance(_)).then(|| ("rebalance start", String::new()));
+        let entry = self.pending_audit_entry(&who, change, Details::default(), &request.node);
         let reply = async {
             who.authorize(need)?;
             self.ask_node(&request, question).await
         }
         .await;
         if let Some(entry) = entry {
-            match reply.as_ref().map(|reply| &reply.get_ref().answer) {
-                Ok(Some(Answer::Error(why))) => entry.record_result::<()>(&Err(Status::failed_precondition(why))),
-                _ => entry.record_result(&reply),
-            }
+            entry.record_result(match reply.as_ref().map(|reply| &reply.get_ref().answer) {
+                Ok(Some(Answer::Error(why))) => Some(why),
+                other => other.err().map(Status::message),
+            });
         }
         reply
     }

@@ -8,11 +8,11 @@ use prost::Message;
 use proto::admin as wire;
 use proto::admin::node_answer::Answer;
 use proto::admin::node_question::Question;
-use proto::admin::{ListQuestion, NodeAnswer, NodeQuestion, PageCursor};
+use proto::admin::{ListQuestion, NodeAnswer, NodeQuestion};
 
 use super::answer::{refusal, single_page};
 use super::cluster_ops::Outside;
-use super::page::{MAX_PAGE_ROWS, PageRequest};
+use super::page::{INVALID_CURSOR, MAX_PAGE_ROWS, PageRequest, cursor_after};
 
 /// Timeout for fetching all route names from a member.
 const TIMEOUT: Duration = Duration::from_secs(4);
@@ -41,7 +41,7 @@ impl Outside {
     }
 
     pub(super) async fn routes_of(&self, list: &ListQuestion) -> NodeAnswer {
-        let Some(wanted) = PageRequest::parse(list) else { return refusal("invalid cursor for this node") };
+        let Some(wanted) = PageRequest::parse(list) else { return refusal(INVALID_CURSOR) };
         let owner = list.only.clone().unwrap_or_else(|| self.node.clone());
         let mut failure = None;
         let gathered = async {
@@ -54,9 +54,7 @@ impl Outside {
         if let Some(why) = failure {
             return refusal(&format!("only `{owner}` knows the names of its routes: {why}"));
         }
-        let next = page.next.map(|after| PageCursor { after: Some(after), ..PageCursor::default() }.encode_to_vec());
-        let answer = single_page(Answer::Topics(wire::Topics { rows: page.rows }));
-        NodeAnswer { next: next.unwrap_or_default(), ..answer }
+        NodeAnswer { next: cursor_after(page.next), ..single_page(Answer::Topics(wire::Topics { rows: page.rows })) }
     }
 
     async fn collect_routes(&self, owner: &str) -> Result<Vec<Arc<str>>, String> {

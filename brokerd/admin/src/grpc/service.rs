@@ -25,15 +25,11 @@ const JOIN_TIMEOUT: Duration = Duration::from_secs(15);
 /// A host name has at most 253 bytes.
 const MAX_SEED: usize = 300;
 
+/// Implements the services `Admin` and `Query`.
+#[derive(Clone)]
 pub(super) struct Service {
-    this: Arc<ThisNode>,
-    nodes: Option<Arc<dyn Nodes>>,
-}
-
-impl Service {
-    pub(super) fn new(this: Arc<ThisNode>, nodes: Option<Arc<dyn Nodes>>) -> Self {
-        Self { this, nodes }
-    }
+    pub(super) this: Arc<ThisNode>,
+    pub(super) nodes: Option<Arc<dyn Nodes>>,
 }
 
 #[tonic::async_trait]
@@ -56,12 +52,10 @@ impl Admin for Service {
                 tokio::spawn(brokerd_base::boxed(plan.run(answers_tx)));
                 tokio::spawn(brokerd_base::boxed(pending_audit_entry.forward_answers(answers, parts_tx)));
             }
-            (Err(status), pending_audit_entry) => {
-                let refused = Err(status);
-                pending_audit_entry
-                    .into_iter()
-                    .for_each(|pending_audit_entry| pending_audit_entry.record_result::<()>(&refused));
-                return refused.map(|()| Response::new(ReceiverStream::new(parts_rx)));
+            (Err(status), None) => return Err(status),
+            (Err(status), Some(pending_audit_entry)) => {
+                pending_audit_entry.record_result(Some(status.message()));
+                return Err(status);
             }
         }
         Ok(Response::new(ReceiverStream::new(parts_rx)))
@@ -75,9 +69,7 @@ impl Admin for Service {
     async fn import(&self, request: Request<Streaming<Piece>>) -> Result<Response<ImportReply>, Status> {
         let change = ("data import", String::new());
         self.run_audited(request, change, |pieces| async {
-            let Some(to) = self.this.import() else {
-                return Err(Status::failed_precondition("this node has no store"));
-            };
+            let to = self.this.import().ok_or_else(|| Status::failed_precondition("this node has no store"))?;
             import::import(to, pieces).await
         })
         .await
@@ -90,14 +82,14 @@ impl Admin for Service {
 
 impl Service {
     /// Prepares the entry for the audit log, if the request changes anything.
-    fn pending_audit_entry(
+    pub(super) fn pending_audit_entry(
         &self,
         who: &Principal,
         change: Option<permissions::Change>,
         more: permissions::Details,
         node: &str,
     ) -> Option<PendingAuditEntry> {
-        Some(PendingAuditEntry::new(self.this.audit()?.clone(), who, change?, more, node))
+        Some(PendingAuditEntry::new(self.this.audit.clone()?, who, change?, more, node))
     }
 
     /// Executes and records a request that only administrators may make.
@@ -113,7 +105,7 @@ impl Service {
             Ok(()) => change_it(request.into_inner()).await,
             Err(status) => Err(status),
         };
-        pending_audit_entry.into_iter().for_each(|pending_audit_entry| pending_audit_entry.record_result(&done));
+        pending_audit_entry.into_iter().for_each(|entry| entry.record_result(done.as_ref().err().map(Status::message)));
         done.map(Response::new)
     }
 
@@ -121,9 +113,7 @@ impl Service {
         if seed.is_empty() || seed.len() > MAX_SEED {
             return Err(Status::invalid_argument("a seed must be `HOST:PORT`"));
         }
-        let Some(nodes) = &self.nodes else {
-            return Err(refused(&JoinError::NoSecret));
-        };
+        let nodes = self.nodes.as_ref().ok_or_else(|| refused(&JoinError::NoSecret))?;
         match tokio::time::timeout(JOIN_TIMEOUT, nodes.join(&seed)).await {
             Ok(Ok(())) => {
                 let members = self.this.members().into_iter().map(convert::member).collect();
@@ -135,9 +125,7 @@ impl Service {
     }
 
     async fn leave_cluster(&self) -> Result<LeaveReply, Status> {
-        let Some(nodes) = &self.nodes else {
-            return Err(Status::failed_precondition("this node is not in a cluster"));
-        };
+        let nodes = self.nodes.as_ref().ok_or_else(|| Status::failed_precondition("this node is not in a cluster"))?;
         let (sessions, delayed) = self.this.left_by_drain().await;
         let has_others = nodes.members().iter().any(|member| !member.is_self && member.state == MemberState::Up);
         if has_others && (sessions > 0 || delayed > 0) {

@@ -9,7 +9,7 @@ use proto::admin::{ListQuestion, NodeAnswer, PageCursor};
 
 use super::answer::{ThisNode, refusal, single_page};
 use super::convert;
-use super::page::{MAX_PAGE_BYTES, PageRequest};
+use super::page::{INVALID_CURSOR, MAX_PAGE_BYTES, PageRequest};
 use super::topics::NameFilter;
 
 /// Limit for the clients of a page, because each row is long.
@@ -21,9 +21,7 @@ impl ThisNode {
             let rows = self.local.client(client_id).await.map(convert::client).into_iter().collect();
             return single_page(Answer::Clients(wire::Clients { rows }));
         }
-        let Some(wanted) = PageRequest::parse(list) else {
-            return refusal("invalid cursor for this node");
-        };
+        let Some(wanted) = PageRequest::parse(list) else { return refusal(INVALID_CURSOR) };
         let (rows, next) = if list.ids {
             let ids = self.client_ids(list, &wanted, is_wanted, wanted.rows).await;
             let row = |id: Arc<str>| wire::Client { client_id: id.to_string(), ..wire::Client::default() };
@@ -37,9 +35,7 @@ impl ThisNode {
     }
 
     pub(super) async fn subscriptions(&self, list: &ListQuestion, is_wanted: Option<&NameFilter>) -> NodeAnswer {
-        let Some(wanted) = PageRequest::parse(list) else {
-            return refusal("invalid cursor for this node");
-        };
+        let Some(wanted) = PageRequest::parse(list) else { return refusal(INVALID_CURSOR) };
         let (ids, found, total) = match &list.only {
             Some(client_id) => {
                 let client = self.local.client(client_id).await;

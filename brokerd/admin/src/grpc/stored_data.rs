@@ -6,20 +6,16 @@ use brokerd_base::retain::{self, Retained};
 use brokerd_base::time::NodeClock;
 use brokerd_engine::worker::Workers;
 use mqtt::topic;
-use prost::Message;
 use proto::admin as wire;
 use proto::admin::node_answer::Answer;
 use proto::admin::node_question::Question;
-use proto::admin::{ListQuestion, NodeAnswer, PageCursor};
+use proto::admin::{ListQuestion, NodeAnswer};
 use store::Store;
 
-use super::answer::{refusal, single_page};
+use super::answer::{command_result, refusal, single_page};
 use super::export::{Remainders, Tables};
 use super::import::Import;
-use super::page::{MAX_PAGE_BYTES, PageRequest};
-
-/// Encoded size of a topic, without its text.
-const OVERHEAD: usize = 6;
+use super::page::{INVALID_CURSOR, PageRequest, cursor_after, fitting_topics};
 
 pub struct StoredData {
     pub workers: Workers,
@@ -46,8 +42,8 @@ impl StoredData {
                 Ok(wanted) => self.clean(list.only, wanted).await,
                 Err(why) => refusal(why),
             },
-            Question::SessionDelete(client_id) => single_page(Answer::Ordered(self.delete(&client_id).await)),
-            Question::Subscribe(order) => single_page(Answer::Ordered(self.subscribe(order).await)),
+            Question::SessionDelete(client_id) => self.delete(&client_id).await,
+            Question::Subscribe(order) => self.subscribe(order).await,
             Question::Unsubscribe(order) => {
                 let is_found = self.workers.unsubscribe(&order.client_id, order.topic).await == Some(true);
                 single_page(Answer::Ordered(wire::Ordered { is_found, why: String::new() }))
@@ -75,18 +71,12 @@ impl StoredData {
             Some(filter) => self.retained.matching(filter, after, wanted.rows, now),
             None => self.retained.all(after, wanted.rows, now),
         };
-        let (mut bytes, mut rows) = (0, Vec::new());
-        for message in messages {
-            bytes += message.topic().len() + OVERHEAD;
-            if bytes > MAX_PAGE_BYTES && !rows.is_empty() {
-                next = rows.last().cloned();
-                break;
-            }
-            rows.push(message.topic().to_owned());
+        let rows = fitting_topics(messages.iter().map(|message| message.topic()));
+        if rows.len() < messages.len() {
+            next = rows.last().cloned();
         }
         let total = if list.total && list.only.is_none() { self.retained.counts().messages as u64 } else { 0 };
-        let answer = single_page(Answer::Topics(wire::Topics { rows }));
-        NodeAnswer { next: cursor(next), total, ..answer }
+        NodeAnswer { next: cursor_after(next), total, ..single_page(Answer::Topics(wire::Topics { rows })) }
     }
 
     fn message(&self, topic: &str) -> wire::RetainedMessage {
@@ -106,17 +96,16 @@ impl StoredData {
             }
         };
         let answer = wire::Cleaned { messages: cleaned.messages as u64, error: String::new() };
-        NodeAnswer { next: cursor(cleaned.next), ..single_page(Answer::Cleaned(answer)) }
+        NodeAnswer { next: cursor_after(cleaned.next), ..single_page(Answer::Cleaned(answer)) }
     }
 
-    async fn subscribe(&self, order: wire::SubscribeOrder) -> wire::Ordered {
+    async fn subscribe(&self, order: wire::SubscribeOrder) -> NodeAnswer {
         let qos = u8::try_from(order.qos).unwrap_or(u8::MAX);
         let done = self.workers.subscribe(&order.client_id, order.topic, qos).await;
-        let why = done.and_then(Result::err).unwrap_or_default();
-        wire::Ordered { is_found: done.is_some(), why: why.into() }
+        command_result(done.is_some(), done.and_then(Result::err))
     }
 
-    async fn delete(&self, client_id: &str) -> wire::Ordered {
+    async fn delete(&self, client_id: &str) -> NodeAnswer {
         let is_found = self.workers.delete_session(client_id).await;
         let forgotten = match &self.store {
             Some(store) if is_found => {
@@ -126,7 +115,7 @@ impl StoredData {
             _ => Ok(()),
         };
         let why = forgotten.err().map(|error| format!("it was ended, but returns when the node restarts: {error}"));
-        wire::Ordered { is_found, why: why.unwrap_or_default() }
+        command_result(is_found, why)
     }
 }
 
@@ -134,10 +123,5 @@ fn parse_request(list: &ListQuestion) -> Result<PageRequest, &'static str> {
     if list.only.as_deref().is_some_and(|filter| !topic::valid_filter(filter)) {
         return Err("not a valid topic filter");
     }
-    PageRequest::parse(list).ok_or("invalid cursor for this node")
-}
-
-fn cursor(after: Option<String>) -> Vec<u8> {
-    let cursor = after.map(|after| PageCursor { after: Some(after), ..PageCursor::default() });
-    cursor.map(|cursor| cursor.encode_to_vec()).unwrap_or_default()
+    PageRequest::parse(list).ok_or(INVALID_CURSOR)
 }

@@ -8,12 +8,9 @@ use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use super::local::Local;
-use super::page::MAX_PAGE_BYTES;
+use super::page::fitting_topics;
 
 const CACHE_TTL: Duration = Duration::from_secs(30);
-
-/// Encoded size of a filter, without its text.
-const OVERHEAD: usize = 6;
 
 type Sorted = Arc<Vec<Arc<str>>>;
 
@@ -124,15 +121,7 @@ fn names_after<'a>(sorted: &'a [Arc<str>], after: Option<&str>) -> &'a [Arc<str>
 
 fn paginate(sorted: &[Arc<str>], after: Option<&str>, limit: usize) -> TopicPage {
     let rest = names_after(sorted, after);
-    let mut bytes = 0;
-    let mut rows: Vec<String> = Vec::new();
-    for filter in rest.iter().take(limit) {
-        bytes += filter.len() + OVERHEAD;
-        if bytes > MAX_PAGE_BYTES && !rows.is_empty() {
-            break;
-        }
-        rows.push(filter.to_string());
-    }
+    let rows = fitting_topics(rest.iter().take(limit).map(|filter| &**filter));
     let is_last = rows.len() >= rest.len();
     let next = if is_last { None } else { rows.last().cloned() };
     TopicPage { rows, next, total: sorted.len() }
@@ -141,6 +130,7 @@ fn paginate(sorted: &[Arc<str>], after: Option<&str>, limit: usize) -> TopicPage
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::grpc::page::MAX_PAGE_BYTES;
 
     #[test]
     fn bounded_pages_cover_all_filters() {

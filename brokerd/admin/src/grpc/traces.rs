@@ -33,8 +33,7 @@ pub(super) fn answer(traces: &Traces, node: &str, order: &wire::TraceOrder) -> N
 /// Changes and lists temporary log levels.
 pub(super) fn handle_log_level(traces: &Traces, order: &wire::LogOrder) -> NodeAnswer {
     let raised = if order.level.is_empty() { Ok(()) } else { raise_level(traces, order) };
-    let filter = raised.and_then(|()| telemetry::set_filter(""));
-    let filter = match filter {
+    let filter = match raised.and_then(|()| telemetry::set_filter("")) {
         Ok(filter) => filter,
         Err(why) => return refusal(&why),
     };

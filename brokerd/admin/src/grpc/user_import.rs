@@ -1,18 +1,17 @@
 //! Imports users and groups of another broker. Checks every row before it writes any.
 
 use brokerd_access::auth::{check_hash, check_rules};
-use brokerd_access::identities::credential::Kind as CredentialKind;
-use brokerd_access::identities::{
-    self, About, Identities, Key, Kind, NewCredential, Refusal, Row, Stamp, new_id, orders, row_exists,
-};
+use brokerd_access::identities::{self, About, Identities, Key, Kind, Refusal, Row, Stamp, orders, row_exists};
 use proto::admin::node_answer::Answer;
-use proto::admin::{IdentitiesImported, IdentityImport, ImportedIdentity, Mistake, NodeAnswer, Told};
+use proto::admin::{IdentitiesImported, IdentityImport, ImportedIdentity, Mistake, NodeAnswer};
 
 use super::answer::{refusal, single_page};
-use super::identities::{MAX_ROWS, about_from_wire, has_no_permissions, parse_kind};
+use super::identities::{
+    MAX_ROWS, about_from_wire, check_groups, has_no_permissions, node_results, parse_kind, password,
+};
 
 /// Imports on all nodes. `may_be_free` is `auth.unrestricted_users`.
-pub(super) async fn import(table: &Identities, asked: IdentityImport, may_be_free: bool) -> NodeAnswer {
+pub(super) async fn import(table: Identities, asked: IdentityImport, may_be_free: bool) -> NodeAnswer {
     let Some(kind) = parse_kind(&asked.kind) else { return refusal("unsupported import of another version") };
     if asked.rows.len() > MAX_ROWS {
         return refusal("an import can have at most 1,000 rows at a time");
@@ -23,15 +22,12 @@ pub(super) async fn import(table: &Identities, asked: IdentityImport, may_be_fre
         if place % 16 == 15 {
             tokio::task::yield_now().await; // revocations use the same thread
         }
-        match validate_row(table, kind, &asked, row) {
+        match validate_row(&table, kind, &asked, row) {
             Ok(key) => keys.push(key),
             Err(why) => imported.mistakes.push(Mistake { row: place, why }),
         }
     }
-    if !imported.mistakes.is_empty() {
-        return single_page(Answer::IdentitiesImported(imported));
-    }
-    if asked.is_trial && asked.replaces {
+    if !imported.mistakes.is_empty() || asked.is_trial && asked.replaces {
         return single_page(Answer::IdentitiesImported(imported));
     }
     if asked.is_trial {
@@ -47,7 +43,7 @@ pub(super) async fn import(table: &Identities, asked: IdentityImport, may_be_fre
         if key.kind == Kind::Identity {
             said = identities::mark_restricted(said, row.about.as_ref().filter(|_| was_there), may_be_free);
         }
-        if asked.replaces && was_there { replace(row, stamp, said, new) } else { add(row, stamp, said, new) }?;
+        write_row(row, stamp, said, new, asked.replaces && was_there)?;
         without_rights += u32::from(key.kind == Kind::Identity && has_no_permissions(row));
         Ok(())
     };
@@ -60,12 +56,7 @@ pub(super) async fn import(table: &Identities, asked: IdentityImport, may_be_fre
             Err(why) => imported.mistakes.push(Mistake { row: place, why: why.to_string() }),
         }
     }
-    let heard = |heard: identities::NodeResult| Told {
-        node: heard.node,
-        error: heard.error.unwrap_or_default(),
-        closed: heard.closed,
-    };
-    imported.nodes = told.into_iter().map(heard).collect();
+    imported.nodes = node_results(told);
     single_page(Answer::IdentitiesImported(imported))
 }
 
@@ -76,16 +67,7 @@ fn validate_row(table: &Identities, kind: Kind, asked: &IdentityImport, row: &Im
     }
     if let Some(about) = &row.about {
         check_rules(&about.rules)?;
-        let is_there =
-            |name: &String| Key::of_tenant(Kind::Group, &asked.tenant, name).is_ok_and(|key| table.get(&key).is_some());
-        if let Some(name) = about
-            .groups
-            .iter()
-            .filter(|name| !name.is_empty())
-            .find(|name| !asked.groups.contains(name) && !is_there(name))
-        {
-            return Err(format!("there is no group `{name}`: check the name with `brokerctl groups list`"));
-        }
+        check_groups(table, &asked.tenant, about.groups.iter().filter(|name| !asked.groups.contains(name)))?;
         if let Some(what) = files::hidden(&about.label) {
             return Err(format!("the label contains {what}"));
         }
@@ -99,23 +81,15 @@ fn validate_row(table: &Identities, kind: Kind, asked: &IdentityImport, row: &Im
     Ok(key)
 }
 
-fn add(row: &mut Row, stamp: Stamp, said: About, new: ImportedIdentity) -> Result<(), Refusal> {
-    orders::make(row, stamp, said)?;
-    if let Some(password) = password(new.hash)? {
-        orders::add(row, stamp, password)?;
+fn write_row(row: &mut Row, stamp: Stamp, said: About, new: ImportedIdentity, replaces: bool) -> Result<(), Refusal> {
+    let credential = || (!new.hash.is_empty()).then(|| password(new.hash)).transpose();
+    if replaces {
+        orders::replace(row, stamp, said, credential()?)?;
+    } else {
+        orders::make(row, stamp, said)?;
+        if let Some(credential) = credential()? {
+            orders::add(row, stamp, credential)?;
+        }
     }
     if new.is_disabled { orders::disable(row, stamp) } else { Ok(()) }
-}
-
-fn replace(row: &mut Row, stamp: Stamp, said: About, new: ImportedIdentity) -> Result<(), Refusal> {
-    orders::replace(row, stamp, said, password(new.hash)?)?;
-    if new.is_disabled { orders::disable(row, stamp) } else { Ok(()) }
-}
-
-fn password(hash: String) -> Result<Option<NewCredential>, Refusal> {
-    if hash.is_empty() {
-        return Ok(None);
-    }
-    let id = new_id().ok_or_else(|| Refusal::Wrong("the system provides no random numbers".into()))?;
-    Ok(Some(NewCredential { id, kind: CredentialKind::Password, check: hash.into_bytes(), ..NewCredential::default() }))
 }

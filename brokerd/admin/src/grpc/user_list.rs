@@ -6,12 +6,12 @@ use proto::admin as wire;
 use proto::admin::node_answer::Answer;
 use proto::admin::{IdentityQuestion, NodeAnswer};
 
-use super::answer::{refusal, single_page};
+use super::answer::{UNSUPPORTED, refusal, single_page};
 use super::identities::{MAX_ROWS, NO_USER_DB, parse_kind};
 
 pub(super) fn list(table: Option<&Identities>, ask: &IdentityQuestion) -> NodeAnswer {
     let Some(table) = table else { return refusal(NO_USER_DB) };
-    let Some(kind) = parse_kind(&ask.kind) else { return refusal("unsupported request of another version") };
+    let Some(kind) = parse_kind(&ask.kind) else { return refusal(UNSUPPORTED) };
     let now = table.now();
     if !ask.name.is_empty() {
         let row = Key::of_tenant(kind, &ask.tenant, &ask.name).ok().and_then(|key| Some((table.get(&key)?, key)));

@@ -66,21 +66,18 @@ async fn answer(request: &Request<Incoming>, phase: Phase) -> Response<Full<Byte
     }
     match (request.uri().path(), phase) {
         ("/livez", _) => text(StatusCode::OK, "alive\n".into()),
-        ("/readyz", Phase::NotReady(why)) => text(StatusCode::SERVICE_UNAVAILABLE, format!("{why}\n")),
+        ("/readyz" | "/metrics", Phase::NotReady(why)) => text(StatusCode::SERVICE_UNAVAILABLE, format!("{why}\n")),
         ("/readyz", Phase::Serving(subject)) => match subject.why_not_ready() {
             None => text(StatusCode::OK, "ready\n".into()),
             Some(why) => text(StatusCode::SERVICE_UNAVAILABLE, format!("{why}\n")),
         },
         ("/metrics", Phase::Serving(subject)) => {
-            let mut response = text(
-                StatusCode::OK,
-                prometheus::render(&subject.figures().await, &subject.histograms(), &subject.named()),
-            );
+            let page = prometheus::render(&subject.figures().await, &subject.histograms(), &subject.named());
+            let mut response = text(StatusCode::OK, page);
             let format = hyper::header::HeaderValue::from_static("text/plain; version=0.0.4; charset=utf-8");
             response.headers_mut().insert(CONTENT_TYPE, format);
             response
         }
-        ("/metrics", Phase::NotReady(why)) => text(StatusCode::SERVICE_UNAVAILABLE, format!("{why}\n")),
         _ => text(StatusCode::NOT_FOUND, "/livez, /readyz or /metrics\n".into()),
     }
 }
