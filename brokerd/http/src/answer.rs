@@ -4,10 +4,14 @@ use std::convert::Infallible;
 
 use bytes::Bytes;
 use http_body_util::combinators::BoxBody;
-use http_body_util::{BodyExt, Full};
+use http_body_util::{BodyExt, Full, StreamBody};
+use hyper::body::Frame;
 use hyper::header::{CACHE_CONTROL, CONNECTION, CONTENT_TYPE, HeaderName, HeaderValue, SEC_WEBSOCKET_VERSION, UPGRADE};
 use hyper::{Response, StatusCode};
 use serde::Serialize;
+use tokio::sync::mpsc;
+use tokio_stream::StreamExt;
+use tokio_stream::wrappers::ReceiverStream;
 
 /// A complete or a streamed body.
 pub(super) type Body = BoxBody<Bytes, Infallible>;
@@ -41,6 +45,22 @@ impl ApiError {
 
     pub(super) fn not_found(code: &'static str, message: impl Into<String>) -> Self {
         Self::new(StatusCode::NOT_FOUND, code, message)
+    }
+
+    pub(super) fn unauthorized(code: &'static str, message: impl Into<String>) -> Self {
+        Self::new(StatusCode::UNAUTHORIZED, code, message)
+    }
+
+    pub(super) fn unavailable(code: &'static str, message: impl Into<String>) -> Self {
+        Self::new(StatusCode::SERVICE_UNAVAILABLE, code, message)
+    }
+
+    pub(super) fn internal(message: impl Into<String>) -> Self {
+        Self::new(StatusCode::INTERNAL_SERVER_ERROR, "INTERNAL_ERROR", message)
+    }
+
+    pub(super) fn unsupported_answer() -> Self {
+        Self::bad("unsupported answer of another version")
     }
 
     pub(super) fn to_response(&self) -> Answer {
@@ -84,7 +104,13 @@ pub(super) fn with_bytes(status: StatusCode, kind: &'static str, body: impl Into
     with_body(status, kind, Full::new(body.into()).boxed())
 }
 
-pub(super) fn with_body(status: StatusCode, kind: &'static str, body: Body) -> Answer {
+/// Server-sent events, until their sender is dropped.
+pub(super) fn event_stream(events: mpsc::Receiver<Bytes>) -> Answer {
+    let body = StreamBody::new(ReceiverStream::new(events).map(|event| Ok(Frame::data(event))));
+    with_body(StatusCode::OK, "text/event-stream", BodyExt::boxed(body))
+}
+
+fn with_body(status: StatusCode, kind: &'static str, body: Body) -> Answer {
     let mut answer = Response::new(body);
     *answer.status_mut() = status;
     let headers = answer.headers_mut();

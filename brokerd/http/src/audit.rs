@@ -62,16 +62,12 @@ impl PendingAuditEntry {
             self.subject += &if more > 0 { format!(" and {more} more") } else { String::new() };
             self.names.clone_from(names);
         }
-        let by = if call.caller.as_ref().is_some_and(|caller| caller.auth_method == AuthMethod::Cookie) {
-            "page"
-        } else {
-            "api"
-        };
+        let is_page = call.caller.as_ref().is_some_and(|caller| caller.auth_method == AuthMethod::Cookie);
         audit.note(Change {
             at: wall_millis(),
             who: if is_login { self.subject.clone() } else { who.to_owned() },
             from: call.from.to_string(),
-            by: by.into(),
+            by: if is_page { "page" } else { "api" }.into(),
             action: format!("{} {}", route.method, route.path),
             subject: if is_login { String::new() } else { self.subject },
             detail: self.detail,

@@ -70,10 +70,7 @@ pub(super) fn excerpt(text: &str) -> String {
 /// Parses a query. Refuses invalid UTF-8, because replacing it could result in another client id.
 pub(super) fn parse_query(text: Option<&str>) -> Result<Vec<(String, String)>, ApiError> {
     let text = text.unwrap_or_default();
-    let is_text = percent_decode_str(text).decode_utf8().is_ok();
-    if !is_text {
-        return Err(ApiError::bad_param("the query is not UTF-8"));
-    }
+    percent_decode_str(text).decode_utf8().map_err(|_| ApiError::bad_param("the query is not UTF-8"))?;
     Ok(form_urlencoded::parse(text.as_bytes()).into_owned().collect())
 }
 

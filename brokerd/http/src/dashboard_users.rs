@@ -7,11 +7,11 @@ use std::net::IpAddr;
 use brokerd_access::auth::{Access, AccessError, Credentials, Denied, Principal, verify_password_hash};
 use brokerd_admin::grpc::{Asker, Role};
 use brokerd_config as config;
-use hyper::StatusCode;
 use parking_lot::{Mutex, RwLock};
 use tokio::sync::Semaphore;
 
 use super::answer::ApiError;
+use super::links::hash_secret;
 use super::token::SEPARATOR;
 
 /// Different wrong passwords for a name from one address before it must wait. A script that repeats an old password
@@ -113,7 +113,7 @@ impl DashboardUsers {
         if table.is_none() && read.is_none() {
             let why = "no dashboard users are configured: set auth.identities = true and run `brokerctl admins add NAME \
                        --password`, or open a link of `brokerctl dashboard`";
-            return Err(ApiError::new(StatusCode::UNAUTHORIZED, "BAD_USERNAME_OR_PWD", why));
+            return Err(ApiError::unauthorized("BAD_USERNAME_OR_PWD", why));
         }
         let who = (name.to_owned(), from);
         if let Some(until) =
@@ -121,7 +121,7 @@ impl DashboardUsers {
         {
             let wait = (until - now).div_ceil(1000);
             let why = format!("too many wrong passwords from this address: wait {wait} s");
-            return Err(ApiError::new(StatusCode::UNAUTHORIZED, "LOGIN_LOCKED", why));
+            return Err(ApiError::unauthorized("LOGIN_LOCKED", why));
         }
         let found = match (table, read) {
             (Some(table), _) => check_in_db(table, name, password).await,
@@ -133,14 +133,10 @@ impl DashboardUsers {
                 self.failed_logins.lock().remove(&who);
                 Ok(found)
             }
-            Err(Busy) => {
-                let why = "too many logins are in progress: try again";
-                Err(ApiError::new(StatusCode::SERVICE_UNAVAILABLE, "BUSY", why))
-            }
+            Err(Busy) => Err(ApiError::unavailable("BUSY", "too many logins are in progress: try again")),
             Ok(None) => {
                 record_failure(&mut self.failed_logins.lock(), who, self.hasher.hash_one(password), now);
-                let why = "wrong name or password";
-                Err(ApiError::new(StatusCode::UNAUTHORIZED, "BAD_USERNAME_OR_PWD", why))
+                Err(ApiError::unauthorized("BAD_USERNAME_OR_PWD", "wrong name or password"))
             }
         }
     }
@@ -183,10 +179,7 @@ fn read_digests(file: &std::path::Path) -> HashMap<String, Vec<u8>> {
     let text = files::read_text(file, MAX_FILE_SIZE, files::Others::ReadAndWrite).unwrap_or_default();
     let proof = |(_, line): (usize, &str)| {
         let (name, hash) = line.split_once(':')?;
-        Some((
-            name.trim().to_owned(),
-            ring::digest::digest(&ring::digest::SHA256, hash.trim().as_bytes()).as_ref().to_vec(),
-        ))
+        Some((name.trim().to_owned(), hash_secret(hash.trim())))
     };
     files::lines(&text).filter_map(proof).collect()
 }

@@ -48,10 +48,6 @@ const fn key_caller(name: String, role: Role) -> Caller {
     Caller { name, login: String::new(), role, auth_method: AuthMethod::Key, since: 0 }
 }
 
-fn unauthorized(code: &'static str, message: &str) -> ApiError {
-    ApiError::new(StatusCode::UNAUTHORIZED, code, message)
-}
-
 impl Gate {
     pub(super) fn new(config: &config::Http, secret: Option<&str>) -> Result<Self, String> {
         let keys = RwLock::new(Keys::load(config.api_key_file.as_deref())?);
@@ -89,7 +85,7 @@ impl Gate {
         if !scheme.eq_ignore_ascii_case("basic") {
             let why = "the header `Authorization` must be `Basic` with an API key and its secret, or `Bearer` with a \
                        token of POST /api/v5/login";
-            return Err(unauthorized("AUTHORIZATION_HEADER_ERROR", why));
+            return Err(ApiError::unauthorized("AUTHORIZATION_HEADER_ERROR", why));
         }
         let pair = STANDARD.decode(proof.trim()).ok().and_then(|pair| String::from_utf8(pair).ok());
         let found = pair.as_deref().and_then(|pair| pair.split_once(':')).and_then(|(key, secret)| {
@@ -99,7 +95,7 @@ impl Gate {
         let found = found.or_else(|| self.admin_by_token(pair.as_deref()?));
         let why = "wrong API key or secret: create one with `brokerctl admins add`, or add a line to \
                    http.api_key_file. Dashboard users log in with POST /api/v5/login, which gives them a token";
-        found.ok_or_else(|| unauthorized("BAD_API_KEY_OR_SECRET", why))
+        found.ok_or_else(|| ApiError::unauthorized("BAD_API_KEY_OR_SECRET", why))
     }
 
     /// The owner of a token from `brokerctl admins`.
@@ -113,9 +109,11 @@ impl Gate {
         match read.and_then(|bearer| Ok((self.current_role(&bearer).ok_or(BadToken::Expired)?, bearer))) {
             Ok((role, Claims { name, login, since, .. })) => Ok(Caller { name, login, role, auth_method, since }),
             Err(BadToken::Forged) => {
-                Err(unauthorized("BAD_TOKEN", "the token is not valid in this cluster: log in again"))
+                Err(ApiError::unauthorized("BAD_TOKEN", "the token is not valid in this cluster: log in again"))
             }
-            Err(BadToken::Expired) => Err(unauthorized("TOKEN_TIME_OUT", "the token has expired: log in again")),
+            Err(BadToken::Expired) => {
+                Err(ApiError::unauthorized("TOKEN_TIME_OUT", "the token has expired: log in again"))
+            }
         }
     }
 

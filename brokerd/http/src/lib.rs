@@ -52,9 +52,7 @@ use tokio::sync::Semaphore;
 use tokio_util::sync::CancellationToken;
 
 /// The served node. Until it is set, the answer is `the node is starting`.
-struct NodeCell {
-    node: OnceLock<Arc<Node>>,
-}
+type NodeCell = OnceLock<Arc<Node>>;
 
 /// The API and the dashboard. Dropping it closes them.
 pub struct Http {
@@ -106,17 +104,16 @@ impl Http {
     #[doc(hidden)]
     pub fn open(Bound { gate, tls, listeners, bound }: Bound, all: &config::Config) -> Result<Self, String> {
         let unavailable = |error| unavailable(bound, &error);
-        let (cell, stop) = (Arc::new(NodeCell { node: OnceLock::new() }), CancellationToken::new());
+        let (cell, stop) = (Arc::new(NodeCell::new()), CancellationToken::new());
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().map_err(unavailable)?;
         let (handle, directory) = (runtime.handle().clone(), Entry::History.path(&all.node.data_dir));
         let serving = run(runtime, listeners, tls.clone(), cell.clone(), stop.clone());
         std::thread::Builder::new().name("http".into()).spawn(serving).map_err(unavailable)?;
-        let has_identities = all.auth.identities;
         Ok(Self {
             bound,
             cell,
             gate: Mutex::new(Some(gate)),
-            has_identities,
+            has_identities: all.auth.identities,
             tryout: test_client::TestListener::new(all),
             directory,
             runtime: handle,
@@ -152,17 +149,17 @@ impl Http {
     /// # Errors
     /// If they are invalid. Nothing has changed then.
     pub fn reread(&self) -> Result<ApplyFn, String> {
-        reread(self.cell.node.get().cloned())
+        reread(self.cell.get().cloned())
     }
 
     #[doc(hidden)]
     pub fn reload(&self) -> Result<(), String> {
-        reload(self.cell.node.get().cloned())
+        reload(self.cell.get().cloned())
     }
 
     #[doc(hidden)]
     pub fn reload_keys(&self) -> Result<(), String> {
-        self.cell.node.get().map_or(Ok(()), |node| read_keys(node.clone()).map(|take| take()))
+        self.cell.get().map_or(Ok(()), |node| read_keys(node.clone()).map(|take| take()))
     }
 
     #[must_use]
@@ -197,7 +194,7 @@ impl Http {
             self.runtime.spawn(brokerd_base::boxed(logins::run_sync(node.clone(), self.stop.clone())));
             let directory = self.directory.clone();
             self.runtime.spawn(brokerd_base::boxed(history::run_recorder(node.clone(), directory, self.stop.clone())));
-            let _ = self.cell.node.set(node);
+            let _ = self.cell.set(node);
         }
     }
 }
@@ -214,7 +211,7 @@ impl Reloadable {
     /// # Errors
     /// If keys or users are invalid. Nothing has changed then.
     pub fn prepare(&self, config: &config::Config) -> Result<ApplyFn, String> {
-        let (take, tryout, config) = (reread(self.cell.node.get().cloned())?, self.tryout.clone(), config.clone());
+        let (take, tryout, config) = (reread(self.cell.get().cloned())?, self.tryout.clone(), config.clone());
         Ok(Box::new(move || {
             take();
             tryout.reconfigure(&config);

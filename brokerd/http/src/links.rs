@@ -15,7 +15,7 @@ const MAX_LINKS: usize = 16;
 #[derive(Default)]
 pub(super) struct Links(Mutex<Vec<(Vec<u8>, u64)>>);
 
-fn hash_secret(secret: &str) -> Vec<u8> {
+pub(super) fn hash_secret(secret: &str) -> Vec<u8> {
     digest(&SHA256, secret.as_bytes()).as_ref().to_vec()
 }
 

@@ -94,10 +94,7 @@ impl JsonRows {
 }
 
 fn json<S: Serialize>(row: &S) -> Result<String, ApiError> {
-    let wrong = |error: serde_json::Error| {
-        ApiError::new(StatusCode::INTERNAL_SERVER_ERROR, "INTERNAL_ERROR", error.to_string())
-    };
-    serde_json::to_string(row).map_err(wrong)
+    serde_json::to_string(row).map_err(|error| ApiError::internal(error.to_string()))
 }
 
 impl Listings {

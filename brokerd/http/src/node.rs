@@ -11,6 +11,7 @@ use proto::admin::ask_part::Part;
 use proto::admin::node_answer::Answer as Reply;
 use proto::admin::node_question::Question;
 use proto::admin::{AskRequest, NodeAnswer, NodeQuestion};
+use proto::lists::Rows;
 use tokio::runtime::Handle;
 use tokio::sync::Semaphore;
 use tonic::Code;
@@ -52,13 +53,7 @@ pub(super) struct Pages(Parts);
 impl Pages {
     /// The next page, with the name of its node.
     pub(super) async fn next(&mut self) -> Result<Option<(String, NodeAnswer)>, ApiError> {
-        let Some(part) = self.0.recv().await else {
-            return Err(ApiError::new(
-                StatusCode::INTERNAL_SERVER_ERROR,
-                "INTERNAL_ERROR",
-                "the answer was interrupted",
-            ));
-        };
+        let part = self.0.recv().await.ok_or_else(|| ApiError::internal("the answer was interrupted"))?;
         let part = part.map_err(|status| from_status(&status))?;
         match part.part {
             Some(Part::Answer(answer)) => Ok(Some((part.node, answer))),
@@ -73,11 +68,7 @@ impl Pages {
                     Err(ApiError::new(StatusCode::INTERNAL_SERVER_ERROR, code, why))
                 }
             },
-            None => Err(ApiError::new(
-                StatusCode::INTERNAL_SERVER_ERROR,
-                "INTERNAL_ERROR",
-                "unsupported answer of another version",
-            )),
+            None => Err(ApiError::internal("unsupported answer of another version")),
         }
     }
 
@@ -99,6 +90,10 @@ fn from_status(status: &tonic::Status) -> ApiError {
 }
 
 impl Node {
+    pub(super) fn here(&self) -> Target<'_> {
+        Target::One(self.asker.name())
+    }
+
     /// Requests up to `limit` rows of each node. 0 means all.
     pub(super) fn pages(&self, question: Question, whom: Target<'_>, limit: u64) -> Result<Pages, ApiError> {
         self.asker.ask(request(question, whom, limit)).map(Pages).map_err(|status| from_status(&status))
@@ -108,10 +103,29 @@ impl Node {
         self.pages(question, whom, 0)?.all().await
     }
 
+    /// The rows of all pages, each with its node.
+    pub(super) async fn rows<R: Rows>(
+        &self,
+        question: Question,
+        whom: Target<'_>,
+    ) -> Result<Vec<(String, R)>, ApiError> {
+        self.ask(question, whom).await.map(rows_with_nodes)
+    }
+
+    /// Sends a change to this node only, which informs the others. Returns its answer.
+    pub(super) async fn command_here(&self, question: Question) -> Result<Option<Reply>, ApiError> {
+        Ok(self.command(question, self.here())?.all().await?.pop().map(|(_, reply)| reply))
+    }
+
     /// Sends a request that changes something.
     pub(super) fn command(&self, question: Question, whom: Target<'_>) -> Result<Pages, ApiError> {
         self.asker.order(request(question, whom, 0)).map(Pages).map_err(|status| from_status(&status))
     }
+}
+
+pub(super) fn rows_with_nodes<R: Rows>(answers: Vec<(String, Reply)>) -> Vec<(String, R)> {
+    let rows = |(node, reply): (String, Reply)| R::of(reply).into_iter().map(move |row| (node.clone(), row));
+    answers.into_iter().flat_map(rows).collect()
 }
 
 /// The answers, and the unresponsive nodes with the reasons.

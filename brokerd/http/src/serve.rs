@@ -107,8 +107,8 @@ async fn answer(mut request: Request<Incoming>, from: SocketAddr, stage: &NodeCe
         request.headers_mut().insert(HOST, host);
     }
     let has_no_body = request.method() == Method::HEAD && request.version() == Version::HTTP_2;
-    let starting = || ApiError::new(StatusCode::SERVICE_UNAVAILABLE, "NOT_READY", "the node is starting");
-    let answer = match stage.node.get() {
+    let starting = || ApiError::unavailable("NOT_READY", "the node is starting");
+    let answer = match stage.get() {
         Some(node) => handle(request, from, node).await.unwrap_or_else(|refusal| refusal.to_response()),
         None => starting().to_response(),
     };
@@ -149,7 +149,7 @@ async fn handle(request: Request<Incoming>, from: SocketAddr, node: &Arc<Node>) 
 pub(super) fn authorize(need: Need, caller: Option<Caller>) -> Result<Caller, ApiError> {
     let Some(caller) = caller else {
         let why = "log in with an API key (Basic) or a token of POST /api/v5/login (Bearer)";
-        return Err(ApiError::new(StatusCode::UNAUTHORIZED, "AUTHORIZATION_HEADER_ERROR", why));
+        return Err(ApiError::unauthorized("AUTHORIZATION_HEADER_ERROR", why));
     };
     if caller.role.may(need) {
         return Ok(caller);

@@ -60,11 +60,9 @@ pub(super) async fn open<B>(mut request: Request<B>, from: SocketAddr, node: &Ar
         let why = "this path needs a WebSocket upgrade for MQTT, version 13";
         return Err(ApiError::new(StatusCode::UPGRADE_REQUIRED, "BAD_REQUEST", why));
     };
-    let failed = |error: std::io::Error| ApiError::new(StatusCode::SERVICE_UNAVAILABLE, "BUSY", error.to_string());
+    let failed = |error: std::io::Error| ApiError::unavailable("BUSY", error.to_string());
     let ip = client_ip(from, request.headers(), node.gate.config.behind_proxy);
-    let busy = || {
-        ApiError::new(StatusCode::SERVICE_UNAVAILABLE, "BUSY", format!("all {MAX_CLIENTS} test connections are in use"))
-    };
+    let busy = || ApiError::unavailable("BUSY", format!("all {MAX_CLIENTS} test connections are in use"));
     let connected = node.tryout.0.lock().let_in(SocketAddr::new(ip, from.port())).ok_or_else(busy)?;
     let (ours, theirs) = std::os::unix::net::UnixStream::pair().map_err(failed)?;
     ours.set_nonblocking(true).and_then(|()| theirs.set_nonblocking(true)).map_err(failed)?;

@@ -6,9 +6,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use http_body_util::{BodyExt, StreamBody};
-use hyper::StatusCode;
-use hyper::body::Frame;
 use proto::admin::node_answer::Answer as Reply;
 use proto::admin::node_question::Question;
 use proto::admin::trace_field::Value as Field;
@@ -19,8 +16,6 @@ use serde::Serialize;
 use serde_json::{Map, Value};
 use tokio::sync::mpsc;
 use tokio::time::Instant;
-use tokio_stream::StreamExt;
-use tokio_stream::wrappers::ReceiverStream;
 
 use super::answer::{self, Answer, ApiError};
 use super::call::Call;
@@ -60,7 +55,7 @@ pub(super) async fn stream(node: &Arc<Node>, call: &Call) -> Result<Answer, ApiE
     let payload = call.flag("payload")?.unwrap_or(false);
     let Ok(place) = node.trace_permits.clone().try_acquire_owned() else {
         let why = format!("the limit of {MAX_TRACES} traces is reached on this node: end one, or use another node");
-        return Err(ApiError::new(StatusCode::SERVICE_UNAVAILABLE, "BUSY", why));
+        return Err(ApiError::unavailable("BUSY", why));
     };
     let mut number = [0; 8];
     let _ = SystemRandom::new().fill(&mut number); // only distinguishes traces of different pages
@@ -98,8 +93,7 @@ pub(super) async fn stream(node: &Arc<Node>, call: &Call) -> Result<Answer, ApiE
         poll_nodes(&node, Question::Trace(forget), TIMEOUT_MS).await; // otherwise the nodes end it later
         let _ = events.send(Bytes::from_static(b"event: end\ndata: {}\n\n")).await;
     }));
-    let body = StreamBody::new(ReceiverStream::new(body).map(|event| Ok(Frame::data(event))));
-    Ok(answer::with_body(StatusCode::OK, "text/event-stream", BodyExt::boxed(body)))
+    Ok(answer::event_stream(body))
 }
 
 fn event(round: &Batch) -> Bytes {

@@ -5,11 +5,11 @@ use brokerd_base::time::wall_millis;
 use hyper::StatusCode;
 use proto::admin::admin_order::What;
 use proto::admin::node_question::Question;
-use proto::admin::{AdminOrder, Administrator, Admins, LoginOrder};
+use proto::admin::{AdminOrder, Administrator};
 use serde::Deserialize;
 use serde_json::{Value, json};
 
-use super::keys::{ask, check_result};
+use super::keys::{ask, execute};
 use super::users::hash_password;
 use crate::answer::{self, Answer, ApiError};
 use crate::call::{Call, excerpt};
@@ -55,22 +55,6 @@ async fn find(node: &Node, call: &Call, name: &str) -> Result<Administrator, Api
     found.ok_or_else(|| ApiError::not_found("USER_NOT_FOUND", format!("there is no login `{}`", excerpt(name))))
 }
 
-async fn execute(
-    node: &Node,
-    call: &Call,
-    what: What,
-    name: &str,
-    about: Option<Administrator>,
-    hash: Option<String>,
-) -> Result<Admins, ApiError> {
-    let order = AdminOrder { what: what.into(), name: name.to_owned(), about };
-    let question = match hash {
-        Some(hash) => Question::Login(LoginOrder { order: Some(order), hash }),
-        None => Question::Admins(order),
-    };
-    check_result(name, ask(node, call, question).await?)
-}
-
 pub(super) async fn list(node: &Node, call: &Call) -> Result<Answer, ApiError> {
     Ok(answer::ok(&fetch_users(node, call).await?.iter().map(user_json).collect::<Vec<_>>()))
 }
@@ -101,9 +85,8 @@ pub(super) async fn remove(node: &Node, call: &Call) -> Result<Answer, ApiError>
 pub(super) async fn change_password(node: &Node, call: &Call) -> Result<Answer, ApiError> {
     let Passwords { old_pwd, new_pwd } = call.json()?;
     let (people, table) = (&node.gate.dashboard_users, node.gate.asker.get());
-    people.log_in(call.path_arg(), &old_pwd, call.from, wall_millis(), table).await.map_err(|refusal| match refusal
-        .code
-    {
+    let logged_in = people.log_in(call.path_arg(), &old_pwd, call.from, wall_millis(), table).await;
+    logged_in.map_err(|refusal| match refusal.code {
         "BAD_USERNAME_OR_PWD" => ApiError::new(StatusCode::BAD_REQUEST, "ERROR_PWD_NOT_MATCH", "`old_pwd` is wrong"),
         _ => refusal,
     })?;

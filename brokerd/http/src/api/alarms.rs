@@ -3,7 +3,6 @@
 use std::collections::BTreeMap;
 
 use brokerd_base::time::wall_millis;
-use proto::admin::node_answer::Answer as Reply;
 use proto::admin::node_question::Question;
 use proto::admin::{Alarm, Nothing};
 use serde::Serialize;
@@ -71,11 +70,8 @@ pub(super) async fn list(node: &Node, call: &Call) -> Result<Answer, ApiError> {
         Question::PastAlarms(Nothing {})
     };
     let mut gathering = JsonRows::default();
-    for (of, said) in node.ask(question, Target::All).await? {
-        let Reply::Alarms(alarms) = said else { continue };
-        for alarm in &alarms.rows {
-            gathering.push(row(&of, alarm, wall_millis()))?;
-        }
+    for (of, alarm) in node.rows(question, Target::All).await? {
+        gathering.push(row(&of, &alarm, wall_millis()))?;
     }
     Ok(node.listings.new_page(&asked, gathering))
 }

@@ -6,7 +6,7 @@ use proto::admin::{AuditRow, ListQuestion, Select};
 use serde::Serialize;
 use serde_json::{Value, json};
 
-use super::time::{self, Timestamp};
+use super::time::{self, Span, Timestamp};
 use crate::answer::{Answer, ApiError};
 use crate::call::{Call, excerpt};
 use crate::list::Page;
@@ -95,8 +95,8 @@ struct Filter {
     /// A condition for the nodes, because they know all names in a bulk change.
     subject: Option<String>,
     status: Option<u32>,
-    created: (Option<u64>, Option<u64>),
-    duration: (Option<u64>, Option<u64>),
+    created: Span,
+    duration: Span,
 }
 
 impl Filter {
@@ -122,8 +122,8 @@ impl Filter {
             texts,
             subject: call.param("subject")?.map(condition).transpose()?,
             status: call.parsed("http_status_code", "a number")?,
-            created: (at("gte_created_at")?, at("lte_created_at")?),
-            duration: (took("gte_duration_ms")?, took("lte_duration_ms")?),
+            created: Span(at("gte_created_at")?, at("lte_created_at")?),
+            duration: Span(took("gte_duration_ms")?, took("lte_duration_ms")?),
         })
     }
 
@@ -138,9 +138,6 @@ impl Filter {
     }
 
     fn matches(&self, row: &Row<'_>) -> bool {
-        let is_in = |(from, until): (Option<u64>, Option<u64>), value| {
-            from.is_none_or(|from| from <= value) && until.is_none_or(|until| value <= until)
-        };
         let is_same = |(name, wanted): &(&str, String)| {
             let found = match *name {
                 "from" => row.from,
@@ -155,8 +152,8 @@ impl Filter {
         };
         self.texts.iter().all(is_same)
             && self.status.is_none_or(|status| row.http_status_code == Some(status))
-            && is_in(self.created, row.created_at.0)
-            && is_in(self.duration, row.duration_ms)
+            && self.created.contains(row.created_at.0)
+            && self.duration.contains(row.duration_ms)
     }
 }
 

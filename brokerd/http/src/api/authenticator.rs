@@ -36,7 +36,7 @@ struct Authenticator {
     _bootstrap_type: Option<IgnoredAny>,
 }
 
-const fn yes() -> bool {
+pub(super) const fn yes() -> bool {
     true
 }
 
@@ -61,10 +61,8 @@ pub(super) fn check(node: &Node, call: &Call) -> Result<(), ApiError> {
     if call.path_arg() == ID {
         return Ok(());
     }
-    Err(ApiError::not_found(
-        "NOT_FOUND",
-        format!("there is no authenticator `{}`, only `{ID}`", excerpt(call.path_arg())),
-    ))
+    let why = format!("there is no authenticator `{}`, only `{ID}`", excerpt(call.path_arg()));
+    Err(ApiError::not_found("NOT_FOUND", why))
 }
 
 pub(super) async fn list(node: &Node, _: &Call) -> Result<Answer, ApiError> {

@@ -1,7 +1,6 @@
 //! Bans in EMQX's format: the rows of `brokerctl banned`, which apply to every node. Bans of a single tenant exist only
 //! here, and are listed only on request. Scripts would take them for general bans.
 
-use hyper::StatusCode;
 use proto::admin::node_answer::Answer as Reply;
 use proto::admin::node_question::Question;
 use proto::admin::{Ban, BanOrder, Bans, IdentityChanged, ListQuestion};
@@ -10,11 +9,12 @@ use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
 use super::time::{Timestamp, parse};
+use super::users::first_change;
 use crate::answer::{self, Answer, ApiError};
 use crate::call::{Call, excerpt};
 use crate::list::JsonRows;
 use crate::listings::PageRequest;
-use crate::node::{Node, Target};
+use crate::node::Node;
 
 mod filter;
 
@@ -90,7 +90,7 @@ fn parse_until(until: Option<Value>) -> Result<u64, ApiError> {
 }
 
 async fn fetch_bans(node: &Node) -> Result<Vec<Bans>, ApiError> {
-    let said = node.ask(Question::Bans(ListQuestion::default()), Target::One(node.asker.name())).await?;
+    let said = node.ask(Question::Bans(ListQuestion::default()), node.here()).await?;
     Ok(said.into_iter().filter_map(|(_, said)| if let Reply::Bans(bans) = said { Some(bans) } else { None }).collect())
 }
 
@@ -168,21 +168,13 @@ pub(super) async fn remove_all(node: &Node, call: &Call) -> Result<Answer, ApiEr
 /// Sends the command to this node only, which informs the others.
 async fn execute(node: &Node, order: BanOrder) -> Result<IdentityChanged, ApiError> {
     if !node.has_identities {
-        return Err(ApiError::new(
-            StatusCode::BAD_REQUEST,
-            "BAD_REQUEST",
-            "nothing was done: bans need `auth.identities = true` on every node",
-        ));
+        return Err(ApiError::bad("nothing was done: bans need `auth.identities = true` on every node"));
     }
     let question = if order.tenant.is_empty() { Question::Ban } else { Question::BanOfTenant };
-    let said = node.command(question(order), Target::One(node.asker.name()))?.all().await;
     // This node is running, so an error means that the command is invalid.
     let wrong =
         |refusal: ApiError| if refusal.code == "INTERNAL_ERROR" { ApiError::bad(refusal.message) } else { refusal };
-    match said.map_err(wrong)?.pop() {
-        Some((_, Reply::IdentitiesChanged(mut changed))) if !changed.rows.is_empty() => Ok(changed.rows.remove(0)),
-        _ => Err(ApiError::bad("unsupported answer of another version")),
-    }
+    first_change(node.command_here(question(order)).await.map_err(wrong)?)
 }
 
 #[cfg(test)]

@@ -4,14 +4,14 @@ use brokerd_base::time::wall_millis;
 use proto::admin::node_answer::Answer as Reply;
 use proto::admin::node_question::Question;
 use proto::admin::{Bridge, Nothing};
-use proto::lists::{Rows, bridge_kind};
+use proto::lists::bridge_kind;
 use serde::Serialize;
 use serde_json::json;
 
 use super::time::{Timestamp, nonzero};
 use crate::answer::{self, Answer, ApiError};
 use crate::call::{Call, excerpt};
-use crate::node::{Node, Target};
+use crate::node::{Node, Target, rows_with_nodes};
 
 #[derive(Serialize)]
 pub(crate) struct Row {
@@ -61,9 +61,7 @@ impl Row {
 
 /// One row for each bridge, from the answers of all nodes. A bridge that two nodes run has both rows.
 pub(crate) fn rows(said: Vec<(String, Reply)>) -> Vec<Row> {
-    let of_node =
-        |(node, said): (String, Reply)| Bridge::of(said).into_iter().map(move |it| Row::new(node.clone(), it));
-    let mut rows: Vec<Row> = said.into_iter().flat_map(of_node).collect();
+    let mut rows: Vec<Row> = rows_with_nodes(said).into_iter().map(|(node, bridge)| Row::new(node, bridge)).collect();
     rows.sort_by_cached_key(|row| (row.name.clone(), row.node.is_none(), row.node.clone()));
     rows.dedup_by(|row, previous| row.name == previous.name && row.node.is_none());
     rows

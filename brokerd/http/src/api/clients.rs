@@ -2,11 +2,9 @@
 
 use std::net::SocketAddr;
 
-use hyper::StatusCode;
 use proto::admin::node_answer::Answer as Reply;
 use proto::admin::node_question::Question;
 use proto::admin::{Client, ListQuestion, Select};
-use proto::lists::Rows;
 use serde::Serialize;
 use serde_json::Value;
 
@@ -123,7 +121,7 @@ pub(super) async fn list(node: &Node, call: &Call) -> Result<Answer, ApiError> {
     node.list(&asked, Question::Clients, wanted, |client: &Client, of| to_json(client, of, fields.as_deref())).await
 }
 
-fn unknown(client_id: &str) -> ApiError {
+pub(super) fn unknown(client_id: &str) -> ApiError {
     ApiError::not_found("CLIENTID_NOT_FOUND", format!("no node has a client `{}`", excerpt(client_id)))
 }
 
@@ -131,9 +129,8 @@ fn unknown(client_id: &str) -> ApiError {
 /// higher epoch.
 pub(super) async fn find(node: &Node, client_id: &str) -> Result<Option<(String, Client)>, ApiError> {
     let question = Question::Clients(ListQuestion { only: Some(client_id.to_owned()), ..ListQuestion::default() });
-    let answers = node.ask(question, Target::All).await?;
-    let found = answers.into_iter().flat_map(|(of, said)| Client::of(said).into_iter().map(move |it| (of.clone(), it)));
-    Ok(found.max_by_key(|(_, client)| (client.connected, client.epoch)))
+    let found = node.rows::<Client>(question, Target::All).await?;
+    Ok(found.into_iter().max_by_key(|(_, client)| (client.connected, client.epoch)))
 }
 
 pub(super) async fn get(node: &Node, call: &Call) -> Result<Answer, ApiError> {
@@ -166,7 +163,7 @@ pub(super) async fn kick_many(node: &Node, call: &Call) -> Result<Answer, ApiErr
     let ids: Vec<String> = call.json()?;
     if ids.len() > MAX_CLIENTS {
         let why = format!("the request has {} clients; at most {MAX_CLIENTS} are allowed", ids.len());
-        return Err(ApiError::new(StatusCode::BAD_REQUEST, "BAD_REQUEST", why));
+        return Err(ApiError::bad(why));
     }
     for id in ids {
         kick_client(node, &id).await?; // like EMQX, ignores unknown clients

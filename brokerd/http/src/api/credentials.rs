@@ -8,7 +8,7 @@ use serde_json::json;
 
 use super::authenticator::check;
 use super::time::{Timestamp, nonzero};
-use super::users::{execute, find, name};
+use super::users::{check_result, execute, find, name};
 use crate::answer::{self, Answer, ApiError};
 use crate::call::{Call, excerpt};
 use crate::node::Node;
@@ -75,5 +75,5 @@ pub(super) async fn revoke(node: &Node, call: &Call) -> Result<Answer, ApiError>
         return Err(ApiError::not_found("NOT_FOUND", why));
     }
     let changed = execute(node, What::Revoke, &user.name, |order| id.clone_into(&mut order.credential)).await?;
-    if changed.why.is_empty() { Ok(answer::no_content()) } else { Err(ApiError::bad(changed.why)) }
+    check_result(changed).map(|()| answer::no_content())
 }

@@ -2,7 +2,6 @@
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
-use hyper::StatusCode;
 use proto::admin::node_answer::Answer as Reply;
 use proto::admin::node_question::Question;
 use proto::admin::rejected_order::What;
@@ -65,7 +64,7 @@ async fn ask(
         match said {
             Reply::BridgeRejected(page) if page.is_found && page.why.is_empty() => found.push((of, page)),
             Reply::BridgeRejected(page) if page.is_found => {
-                return Err(ApiError::new(StatusCode::SERVICE_UNAVAILABLE, "SERVICE_UNAVAILABLE", page.why));
+                return Err(ApiError::unavailable("SERVICE_UNAVAILABLE", page.why));
             }
             _ => {}
         }

@@ -12,7 +12,7 @@ use super::authenticator::check;
 use super::users::{find, hash_password};
 use crate::answer::{self, Answer, ApiError, ChangedNames};
 use crate::call::{Call, excerpt};
-use crate::node::{Node, Target};
+use crate::node::Node;
 
 mod file;
 
@@ -101,9 +101,8 @@ pub(super) async fn import(node: &Node, call: &Call) -> Result<Answer, ApiError>
 
 /// Sends the rows to this node only, which informs the others.
 async fn execute(node: &Node, import: IdentityImport) -> Result<IdentitiesImported, ApiError> {
-    let said = node.command(Question::IdentityImport(import), Target::One(node.asker.name()))?.all().await?.pop();
-    let Some((_, Reply::IdentitiesImported(imported))) = said else {
-        return Err(ApiError::bad("unsupported answer of another version"));
+    let Some(Reply::IdentitiesImported(imported)) = node.command_here(Question::IdentityImport(import)).await? else {
+        return Err(ApiError::unsupported_answer());
     };
     match imported.mistakes.first() {
         Some(first) => Err(user_error(first.row as usize + 1, &format!("is invalid: {}", first.why))),

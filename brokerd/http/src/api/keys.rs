@@ -3,11 +3,10 @@
 
 use brokerd_admin::grpc::Role;
 use brokerd_base::time::wall_millis;
-use hyper::StatusCode;
 use proto::admin::admin_order::What;
 use proto::admin::node_answer::Answer as Reply;
 use proto::admin::node_question::Question;
-use proto::admin::{AdminOrder, Administrator, Admins};
+use proto::admin::{AdminOrder, Administrator, Admins, LoginOrder};
 use serde::de::IgnoredAny;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
@@ -16,7 +15,7 @@ use super::time::{Timestamp, nonzero, parse};
 use crate::answer::{self, Answer, ApiError};
 use crate::call::{Call, excerpt};
 use crate::gate::AuthMethod;
-use crate::node::{Node, Target};
+use crate::node::Node;
 
 /// Unknown fields are refused, because they might restrict a key.
 #[derive(Deserialize)]
@@ -66,10 +65,7 @@ fn key<'a>(row: &'a Administrator, api_secret: Option<&'a str>) -> Key<'a> {
         expired_at: nonzero(row.ends),
         created_at: Timestamp(row.made),
         desc: &row.label,
-        role: match Role::parse(&row.role) {
-            Some(role) => role.name(),
-            None => &row.role,
-        },
+        role: Role::parse(&row.role).map_or(&row.role, |role| role.name()),
     }
 }
 
@@ -88,7 +84,7 @@ pub(super) async fn add(node: &Node, call: &Call) -> Result<Answer, ApiError> {
     let name = given.name.clone().ok_or_else(|| ApiError::bad("the body has no `name`"))?;
     let first = Administrator { role: Role::Administrator.name().into(), ..Administrator::default() };
     let about = merge(given, first)?;
-    let made = execute(node, call, What::Add, &name, Some(about)).await?;
+    let made = execute(node, call, What::Add, &name, Some(about), None).await?;
     let found = find(node, call, &name).await?;
     let secret = made.token.split_once(':').map(|(_, secret)| secret);
     Ok(answer::ok(&key(&found, secret)))
@@ -96,13 +92,13 @@ pub(super) async fn add(node: &Node, call: &Call) -> Result<Answer, ApiError> {
 
 pub(super) async fn update(node: &Node, call: &Call) -> Result<Answer, ApiError> {
     let former = find(node, call, call.path_arg()).await?;
-    execute(node, call, What::Edit, call.path_arg(), Some(merge(call.json()?, former)?)).await?;
+    execute(node, call, What::Edit, call.path_arg(), Some(merge(call.json()?, former)?), None).await?;
     get(node, call).await
 }
 
 pub(super) async fn remove(node: &Node, call: &Call) -> Result<Answer, ApiError> {
     find(node, call, call.path_arg()).await?;
-    execute(node, call, What::Delete, call.path_arg(), None).await.map(|_| answer::no_content())
+    execute(node, call, What::Delete, call.path_arg(), None, None).await.map(|_| answer::no_content())
 }
 
 /// The updated key. Missing fields keep their values.
@@ -136,11 +132,11 @@ fn merge(given: KeyRequest, former: Administrator) -> Result<Administrator, ApiE
 pub(super) async fn ask(node: &Node, call: &Call, question: Question) -> Result<Admins, ApiError> {
     if call.caller.as_ref().is_none_or(|caller| caller.auth_method == AuthMethod::Key) {
         let why = "API keys cannot manage API keys and logins: log in, and send the token with Bearer";
-        return Err(ApiError::new(StatusCode::UNAUTHORIZED, "API_KEY_NOT_ALLOW", why));
+        return Err(ApiError::unauthorized("API_KEY_NOT_ALLOW", why));
     }
-    match node.command(question, Target::One(node.asker.name()))?.all().await?.pop() {
-        Some((_, Reply::Admins(admins))) => Ok(admins),
-        _ => Err(ApiError::bad("unsupported answer of another version")),
+    match node.command_here(question).await? {
+        Some(Reply::Admins(admins)) => Ok(admins),
+        _ => Err(ApiError::unsupported_answer()),
     }
 }
 
@@ -155,18 +151,21 @@ async fn find(node: &Node, call: &Call, name: &str) -> Result<Administrator, Api
     found.ok_or_else(|| ApiError::not_found("NOT_FOUND", format!("there is no API key `{}`", excerpt(name))))
 }
 
-async fn execute(
+/// Changes an administrator. `hash` is the password of a login.
+pub(super) async fn execute(
     node: &Node,
     call: &Call,
     what: What,
     name: &str,
     about: Option<Administrator>,
+    hash: Option<String>,
 ) -> Result<Admins, ApiError> {
     let order = AdminOrder { what: what.into(), name: name.to_owned(), about };
-    check_result(name, ask(node, call, Question::Admins(order)).await?)
-}
-
-pub(super) fn check_result(name: &str, done: Admins) -> Result<Admins, ApiError> {
+    let question = match hash {
+        Some(hash) => Question::Login(LoginOrder { order: Some(order), hash }),
+        None => Question::Admins(order),
+    };
+    let done = ask(node, call, question).await?;
     match (&*done.why, done.is_unknown) {
         ("", _) => Ok(done),
         (why, true) => Err(ApiError::not_found("NOT_FOUND", why)),

@@ -4,7 +4,6 @@ use proto::admin::listener_order::What;
 use proto::admin::node_answer::Answer as Reply;
 use proto::admin::node_question::Question;
 use proto::admin::{Listener, ListenerOrder, Nothing};
-use proto::lists::Rows;
 use serde::Serialize;
 
 use crate::answer::{self, Answer, ApiError};
@@ -57,8 +56,8 @@ fn unknown(id: &str) -> ApiError {
 /// All listeners by id.
 async fn rows(node: &Node) -> Result<BTreeMap<String, Row>, ApiError> {
     let mut rows = BTreeMap::new();
-    for (of, said) in node.ask(Question::Listeners(Nothing {}), Target::All).await? {
-        Listener::of(said).into_iter().for_each(|listener| add(&mut rows, of.clone(), listener));
+    for (of, listener) in node.rows(Question::Listeners(Nothing {}), Target::All).await? {
+        add(&mut rows, of, listener);
     }
     Ok(rows)
 }
@@ -89,10 +88,8 @@ pub(super) async fn control(node: &Node, call: &Call) -> Result<Answer, ApiError
         "stop" => What::Stop,
         "restart" => What::Restart,
         _ => {
-            return Err(ApiError::not_found(
-                "NOT_FOUND",
-                format!("the action must be start, stop or restart, not `{}`", excerpt(word)),
-            ));
+            let why = format!("the action must be start, stop or restart, not `{}`", excerpt(word));
+            return Err(ApiError::not_found("NOT_FOUND", why));
         }
     };
     let order = ListenerOrder { id: id.to_owned(), what: what.into() };

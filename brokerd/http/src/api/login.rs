@@ -2,7 +2,6 @@
 
 use brokerd_admin::grpc::Role;
 use brokerd_base::time::wall_millis;
-use hyper::StatusCode;
 use hyper::header::{HeaderValue, SET_COOKIE};
 use serde::Deserialize;
 use serde_json::json;
@@ -39,7 +38,7 @@ pub(super) async fn log_in(node: &Node, call: &Call) -> Result<Answer, ApiError>
         }
         Login::Link { .. } => {
             let why = "this link has expired or was already used: create a new one with `brokerctl dashboard`";
-            Err(ApiError::new(StatusCode::UNAUTHORIZED, "BAD_LINK", why))
+            Err(ApiError::unauthorized("BAD_LINK", why))
         }
     }
 }
@@ -51,10 +50,7 @@ pub(super) async fn current_user(node: &Node, call: &Call) -> Result<Answer, Api
 }
 
 fn start_login(node: &Node, call: &Call, who: &str, role: Role) -> Result<Answer, ApiError> {
-    let no_token = || {
-        let why = "the system provides no random numbers";
-        ApiError::new(StatusCode::INTERNAL_SERVER_ERROR, "INTERNAL_ERROR", why)
-    };
+    let no_token = || ApiError::internal("the system provides no random numbers");
     let token = node.gate.tokens.log_in(who, role, wall_millis()).ok_or_else(no_token)?;
     let mut answer = answer::ok(&json!({
         "token": token,

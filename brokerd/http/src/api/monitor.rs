@@ -98,8 +98,7 @@ fn merge_from_peers(node: String, said: Vec<(String, Reply)>, step: u64) -> Opti
 fn parse_history(node: String, said: Reply, step: u64) -> Option<NodeHistory> {
     let Reply::History(History { rows, step_ms, .. }) = said else { return None };
     if step_ms != step {
-        let missing = "it records other intervals, because it runs another version".to_owned();
-        return Some(NodeHistory::without_data(node, &missing));
+        return Some(NodeHistory::without_data(node, "it records other intervals, because it runs another version"));
     }
     let known = |value: f32| (!value.is_nan()).then_some(value);
     let series = rows.into_iter().map(|row| (row.name, row.values.into_iter().map(known).collect())).collect();

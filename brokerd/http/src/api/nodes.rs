@@ -8,7 +8,7 @@ use crate::answer::{self, Answer, ApiError};
 use crate::call::{Call, excerpt};
 use crate::node::{Node, Target};
 
-#[derive(Serialize)]
+#[derive(Default, Serialize)]
 struct Row {
     node: String,
     node_status: &'static str,
@@ -59,15 +59,7 @@ impl Row {
             version: member.version,
             edition: "Opensource",
             role: "core",
-            uptime: None,
-            connections: None,
-            live_connections: None,
-            load1: None,
-            load5: None,
-            load15: None,
-            max_fds: None,
-            memory_used: None,
-            memory_total: None,
+            ..Self::default()
         }
     }
 }
@@ -78,8 +70,7 @@ pub(super) async fn list(node: &Node, _: &Call) -> Result<Answer, ApiError> {
 
 pub(super) async fn get(node: &Node, call: &Call) -> Result<Answer, ApiError> {
     let name = call.path_arg();
-    let member = node.asker.members().into_iter().find(|member| member.name == name);
-    let Some(member) = member else {
+    let Some(member) = node.asker.members().into_iter().find(|member| member.name == name) else {
         return Err(ApiError::not_found("NOT_FOUND", format!("no member is called `{}`", excerpt(name))));
     };
     let row = Row::new(member);

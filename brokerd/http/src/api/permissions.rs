@@ -12,6 +12,7 @@ use serde_json::json;
 
 use super::acl_owner::{EVERYBODY, Owner, OwnerKind, Rules, USER_NAME};
 use super::acl_rule::Rule;
+use super::authenticator::yes;
 use super::stubs::unsupported;
 use super::users::query_users;
 use crate::answer::{self, Answer, ApiError};
@@ -34,10 +35,6 @@ struct SourceRequest {
     /// EMQX's limit for each client. Ignored, because there is none here.
     #[serde(rename = "max_rules")]
     _max_rules: Option<IgnoredAny>,
-}
-
-const fn yes() -> bool {
-    true
 }
 
 fn require_user_db(node: &Node) -> Result<(), ApiError> {
@@ -200,11 +197,9 @@ pub(super) async fn remove(node: &Node, call: &Call) -> Result<Answer, ApiError>
 }
 
 pub(super) async fn remove_all(node: &Node, call: &Call) -> Result<Answer, ApiError> {
-    match owner_kind(node, call)? {
-        OwnerKind::Everybody => {
-            Owner::find(node, OwnerKind::Everybody, EVERYBODY).await?.set_rules(node, Vec::new()).await?;
-        }
-        _ => return Err(ApiError::not_found("NOT_FOUND", "name the client or user whose rules are to be deleted")),
+    if owner_kind(node, call)? != OwnerKind::Everybody {
+        return Err(ApiError::not_found("NOT_FOUND", "name the client or user whose rules are to be deleted"));
     }
+    Owner::find(node, OwnerKind::Everybody, EVERYBODY).await?.set_rules(node, Vec::new()).await?;
     Ok(answer::no_content())
 }

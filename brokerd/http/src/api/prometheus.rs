@@ -4,15 +4,14 @@ use std::fmt::Write;
 
 use brokerd_admin::health::Figure;
 use hyper::StatusCode;
-use proto::admin::Nothing;
-use proto::admin::node_answer::Answer as Reply;
 use proto::admin::node_question::Question;
+use proto::admin::{Certificate, Nothing};
 
 use super::metrics::aliases;
 use super::nodes::is_running;
 use crate::answer::{self, Answer, ApiError};
 use crate::call::Call;
-use crate::node::{Node, Target};
+use crate::node::Node;
 
 /// Names that EMQX uses only for Prometheus, with ours.
 const OTHER_NAMES: [(&str, &str); 3] = [
@@ -52,13 +51,9 @@ fn write(page: &mut String, name: &str, kind: &str, value: u64) {
 
 /// The expiry of the listeners' certificates, in seconds since 1970. On an error, the other metrics are still served.
 async fn write_certificates(page: &mut String, node: &Node) {
-    let said = node.ask(Question::Certificates(Nothing {}), Target::One(node.asker.name())).await;
-    let rows = said.into_iter().flatten().flat_map(|(_, said)| match said {
-        Reply::Certificates(certificates) => certificates.rows,
-        _ => Vec::new(),
-    });
+    let rows = node.rows::<Certificate>(Question::Certificates(Nothing {}), node.here()).await.unwrap_or_default();
     let mut kind = "# TYPE emqx_cert_expiry_at gauge\n";
-    for row in rows.filter(|row| row.expires > 0) {
+    for (_, row) in rows.iter().filter(|(_, row)| row.expires > 0) {
         // The certificates of the API and of `admin.listen` have no kind.
         let Some((of, name)) = row.listener.split_once(':') else { continue };
         let labels = format!("listener_type={of:?},listener_name={name:?}");

@@ -13,7 +13,7 @@ use crate::answer::{self, Answer, ApiError};
 use crate::call::{Call, excerpt};
 use crate::list::JsonRows;
 use crate::listings::PageRequest;
-use crate::node::{Node, Target};
+use crate::node::Node;
 
 pub(super) const FILTERS: &[&str] = &["page", "limit", "_page", "_limit", "topic"];
 
@@ -24,7 +24,7 @@ pub(super) async fn list(node: &Node, call: &Call) -> Result<Answer, ApiError> {
         return Ok(page);
     }
     let question = ListQuestion { only: call.param("topic")?.map(str::to_owned), ..ListQuestion::default() };
-    let mut pages = node.pages(Question::Retained(question), Target::One(node.asker.name()), 0)?;
+    let mut pages = node.pages(Question::Retained(question), node.here(), 0)?;
     while let Some((_, NodeAnswer { answer, .. })) = pages.next().await? {
         for topic in answer.map(String::of).unwrap_or_default() {
             gathering.push(json!({ "topic": topic }))?;
@@ -36,7 +36,7 @@ pub(super) async fn list(node: &Node, call: &Call) -> Result<Answer, ApiError> {
 /// The message in EMQX's format, without its publisher, who is not stored.
 pub(super) async fn get(node: &Node, call: &Call) -> Result<Answer, ApiError> {
     let topic = call.path_arg();
-    let said = node.ask(Question::RetainedMessage(topic.to_owned()), Target::One(node.asker.name())).await?.pop();
+    let said = node.ask(Question::RetainedMessage(topic.to_owned()), node.here()).await?.pop();
     match said {
         Some((_, Reply::RetainedMessage(found))) if !found.is_missing => Ok(answer::ok(&json!({
             "topic": topic,
@@ -53,8 +53,7 @@ fn missing(topic: &str) -> ApiError {
 }
 
 pub(super) async fn remove_all(node: &Node, _: &Call) -> Result<Answer, ApiError> {
-    let question = Question::RetainerClean(ListQuestion::default());
-    node.command(question, Target::One(node.asker.name()))?.all().await?;
+    node.command_here(Question::RetainerClean(ListQuestion::default())).await?;
     Ok(answer::no_content())
 }
 
@@ -68,10 +67,7 @@ pub(super) async fn remove(node: &Node, call: &Call) -> Result<Answer, ApiError>
         )));
     }
     let question = ListQuestion { only: Some(topic.to_owned()), ..ListQuestion::default() };
-    let answers = node.command(Question::RetainerClean(question), Target::One(node.asker.name()))?.all().await?;
+    let answers = node.command(Question::RetainerClean(question), node.here())?.all().await?;
     let removed = answers.iter().any(|(_, said)| matches!(said, Reply::Cleaned(cleaned) if cleaned.messages > 0));
-    if removed {
-        return Ok(answer::no_content());
-    }
-    Err(missing(topic))
+    if removed { Ok(answer::no_content()) } else { Err(missing(topic)) }
 }

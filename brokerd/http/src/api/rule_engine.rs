@@ -91,9 +91,9 @@ async fn change(
     status: StatusCode,
 ) -> Result<Answer, ApiError> {
     let order = RuleOrder { what: what.into(), id: id.to_owned(), definition: Value::Object(given).to_string() };
-    let said = node.command(Question::Rule(order), Target::One(node.asker.name()))?.all().await?.pop();
+    let said = node.command(Question::Rule(order), node.here())?.all().await?.pop();
     let Some((name, Reply::RuleChanged(changed))) = said else {
-        return Err(ApiError::bad("unsupported answer of another version"));
+        return Err(ApiError::unsupported_answer());
     };
     if !changed.why.is_empty() {
         return Err(if changed.is_unknown { unknown(id) } else { ApiError::bad(changed.why) });

@@ -97,11 +97,7 @@ pub(super) async fn try_live(node: &Node, call: &Call) -> Result<Answer, ApiErro
     let started = execute(node, TrialOrder { what: What::Start.into(), trial, definition, lasts_ms }).await;
     let started = started.and_then(|results| match results.into_iter().find(|(_, result)| !result.why.is_empty()) {
         Some((_, result)) if result.is_mistake => Err(ApiError::bad(result.why)),
-        Some((name, result)) => Err(ApiError::new(
-            StatusCode::SERVICE_UNAVAILABLE,
-            "SERVICE_UNAVAILABLE",
-            format!("`{name}`: {}", result.why),
-        )),
+        Some((name, result)) => Err(ApiError::unavailable("SERVICE_UNAVAILABLE", format!("`{name}`: {}", result.why))),
         None => Ok(()),
     });
     if started.is_ok() {

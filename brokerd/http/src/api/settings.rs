@@ -1,9 +1,8 @@
 //! The settings of authorization in EMQX's format. Here they belong to the configuration, so the API only confirms them.
 
 use brokerd_config::{BackendKind, BackendRole};
-use proto::admin::Nothing;
-use proto::admin::node_answer::Answer as Reply;
 use proto::admin::node_question::Question;
+use proto::admin::{Nothing, Setting};
 use serde::Deserialize;
 use serde::de::IgnoredAny;
 use serde_json::{Value, json};
@@ -23,13 +22,9 @@ struct Settings {
 
 impl Settings {
     async fn fetch(node: &Node) -> Result<Self, ApiError> {
-        let said = node.ask(Question::Settings(Nothing {}), Target::One(node.asker.name())).await?;
-        let rows = said.into_iter().flat_map(|(_, said)| match said {
-            Reply::Settings(settings) => settings.rows,
-            _ => Vec::new(),
-        });
-        let rows: Vec<_> = rows.collect();
-        let value = |key: &str| rows.iter().find(|row| row.key == key).map_or("", |row| row.value.trim_matches('"'));
+        let rows = node.rows::<Setting>(Question::Settings(Nothing {}), node.here()).await?;
+        let value =
+            |key: &str| rows.iter().find(|(_, row)| row.key == key).map_or("", |(_, row)| row.value.trim_matches('"'));
         let has_source = BackendKind::ALL.iter().any(|kind| !value(kind.key(BackendRole::Permissions)).is_empty());
         let has_rules = node.has_identities || has_source || !value("auth.acl_file").is_empty();
         let (ttl, max_size) = (value("authz.cache_for"), value("authz.cache_size").parse::<u64>().ok());

@@ -9,7 +9,7 @@ use crate::node::Node;
 
 pub(super) async fn status(node: &Node, call: &Call) -> Result<Answer, ApiError> {
     if let Some(why) = node.subject.why_not_ready() {
-        return Err(ApiError::new(StatusCode::SERVICE_UNAVAILABLE, "NOT_READY", why));
+        return Err(ApiError::unavailable("NOT_READY", why));
     }
     let name = node.asker.name();
     match call.param("format")? {

@@ -8,7 +8,8 @@ use serde::Deserialize;
 use serde::de::IgnoredAny;
 use serde_json::{Value, json};
 
-use super::subscriptions::{row, unknown};
+use super::clients::{find, unknown};
+use super::subscriptions::row;
 use crate::answer::{self, Answer, ApiError};
 use crate::call::Call;
 use crate::node::{Node, Target};
@@ -57,7 +58,7 @@ pub(super) async fn subscribe(node: &Node, call: &Call) -> Result<Answer, ApiErr
 pub(super) async fn subscribe_many(node: &Node, call: &Call) -> Result<Answer, ApiError> {
     let wishes: Vec<SubscribeBody> = check_count(call.json()?)?;
     wishes.iter().try_for_each(SubscribeBody::check)?;
-    super::clients::find(node, call.path_arg()).await?.ok_or_else(|| unknown(call.path_arg()))?;
+    find(node, call.path_arg()).await?.ok_or_else(|| unknown(call.path_arg()))?;
     let (mut done, mut failed) = (Vec::new(), Vec::new());
     for wish in wishes {
         match wish.execute(node, call.path_arg()).await {
@@ -94,7 +95,7 @@ pub(super) async fn unsubscribe(node: &Node, call: &Call) -> Result<Answer, ApiE
 
 pub(super) async fn unsubscribe_many(node: &Node, call: &Call) -> Result<Answer, ApiError> {
     let unwanted: Vec<UnsubscribeBody> = check_count(call.json()?)?;
-    super::clients::find(node, call.path_arg()).await?.ok_or_else(|| unknown(call.path_arg()))?;
+    find(node, call.path_arg()).await?.ok_or_else(|| unknown(call.path_arg()))?;
     for UnsubscribeBody { topic, .. } in unwanted {
         unsubscribe_one(node, call.path_arg(), topic).await?;
     }
@@ -106,7 +107,7 @@ async fn unsubscribe_one(node: &Node, client_id: &str, topic: String) -> Result<
     match execute(node, client_id, Question::Unsubscribe(order)).await {
         // A missing subscription is a success. Only a missing client is an error.
         Err(refusal) if refusal.status == StatusCode::NOT_FOUND => {
-            let client = super::clients::find(node, client_id).await?;
+            let client = find(node, client_id).await?;
             client.map(|_| answer::no_content()).ok_or(refusal)
         }
         done => done.map(|_| answer::no_content()),

@@ -1,6 +1,5 @@
 //! Subscriptions of clients, and filters with subscribers.
 
-use hyper::StatusCode;
 use mqtt::topic;
 use proto::admin::node_answer::Answer as Reply;
 use proto::admin::node_question::Question;
@@ -8,6 +7,7 @@ use proto::admin::{ListQuestion, Subscription};
 use proto::lists::Rows;
 use serde::Serialize;
 
+use super::clients::unknown;
 use crate::answer::{self, Answer, ApiError};
 use crate::call::{Call, excerpt};
 use crate::list::{ListQuery, Predicate};
@@ -137,10 +137,6 @@ pub(super) async fn for_client(node: &Node, call: &Call) -> Result<Answer, ApiEr
     if is_found { Ok(answer::ok(&rows)) } else { Err(unknown(call.path_arg())) }
 }
 
-pub(super) fn unknown(client_id: &str) -> ApiError {
-    ApiError::not_found("CLIENTID_NOT_FOUND", format!("no node has a client `{}`", excerpt(client_id)))
-}
-
 #[derive(Serialize)]
 struct Topic<'a> {
     topic: &'a str,
@@ -161,14 +157,10 @@ pub(super) async fn topics(node: &Node, call: &Call) -> Result<Answer, ApiError>
 /// The nodes with subscribers to exactly this filter.
 pub(super) async fn topic(node: &Node, call: &Call) -> Result<Answer, ApiError> {
     let question = ListQuestion { only: Some(call.path_arg().to_owned()), ..ListQuestion::default() };
-    let answers = node.ask(Question::Topics(question), Target::All).await?;
-    let rows: Vec<(String, String)> = answers
-        .into_iter()
-        .flat_map(|(of, said)| String::of(said).into_iter().map(move |it| (it, of.clone())))
-        .collect();
+    let rows = node.rows::<String>(Question::Topics(question), Target::All).await?;
     if rows.is_empty() {
         let why = format!("there are no subscriptions to `{}`", excerpt(call.path_arg()));
-        return Err(ApiError::new(StatusCode::NOT_FOUND, "TOPIC_NOT_FOUND", why));
+        return Err(ApiError::not_found("TOPIC_NOT_FOUND", why));
     }
-    Ok(answer::ok(&rows.iter().map(|(topic, node)| Topic { topic, node }).collect::<Vec<_>>()))
+    Ok(answer::ok(&rows.iter().map(|(node, topic)| Topic { topic, node }).collect::<Vec<_>>()))
 }

@@ -28,6 +28,16 @@ fn time_has_numeric_offset() {
     assert_eq!(serde_json::to_value(Timestamp(1_684_736_435_155)).ok(), Some("2023-05-22T06:20:35.155+00:00".into()));
 }
 
+/// An inclusive range of times or durations, in milliseconds. Either end may be open.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(super) struct Span(pub(super) Option<u64>, pub(super) Option<u64>);
+
+impl Span {
+    pub(super) fn contains(self, at: u64) -> bool {
+        self.0.is_none_or(|from| from <= at) && self.1.is_none_or(|until| at <= until)
+    }
+}
+
 /// A parameter with a time in RFC 3339, or in milliseconds since 1970.
 pub(super) fn parameter(call: &Call, name: &str) -> Result<Option<u64>, ApiError> {
     let Some(text) = call.param(name)? else { return Ok(None) };

@@ -2,7 +2,6 @@
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
-use hyper::StatusCode;
 use proto::admin::node_answer::Answer as Reply;
 use proto::admin::node_question::Question;
 use proto::admin::{LastMessage, LevelQuestion, TopicSample, TopicSamples, WatchQuestion};
@@ -11,7 +10,7 @@ use serde_json::{Value, json};
 use super::time::Timestamp;
 use crate::answer::{self, Answer, ApiError};
 use crate::call::{Call, excerpt};
-use crate::node::{Node, Target, poll_nodes};
+use crate::node::{Node, poll_nodes};
 
 /// The timeout for each node. An unresponsive node must not let the watch expire on the others.
 const TIMEOUT_MS: u32 = 2000;
@@ -30,7 +29,7 @@ pub(super) async fn samples(node: &Node, call: &Call) -> Result<Answer, ApiError
     let question = WatchQuestion { watch, filter, is_end: call.flag("end")?.unwrap_or(false) };
     let (said, silent) = poll_nodes(node, Question::WatchTopics(question), TIMEOUT_MS).await;
     if let (true, Some((_, why))) = (said.is_empty(), silent.first()) {
-        return Err(ApiError::new(StatusCode::SERVICE_UNAVAILABLE, "BUSY", why));
+        return Err(ApiError::unavailable("BUSY", why));
     }
     let of_node = |(_, said)| if let Reply::TopicSamples(samples) = said { Some(samples) } else { None };
     let TopicSamples { rows, omitted, is_estimate } = said.into_iter().filter_map(of_node).sum();
@@ -51,8 +50,8 @@ pub(super) async fn samples(node: &Node, call: &Call) -> Result<Answer, ApiError
 pub(super) async fn retained(node: &Node, call: &Call) -> Result<Answer, ApiError> {
     let text = |name| call.param(name).map(|text| text.unwrap_or_default().to_owned());
     let question = Question::RetainedLevel(LevelQuestion { prefix: text("prefix")?, from: text("from")? });
-    let Some((_, Reply::RetainedLevel(level))) = node.ask(question, Target::One(node.asker.name())).await?.pop() else {
-        return Err(ApiError::bad("unsupported answer of another version"));
+    let Some((_, Reply::RetainedLevel(level))) = node.ask(question, node.here()).await?.pop() else {
+        return Err(ApiError::unsupported_answer());
     };
     let (data, next) = (Vec::from_iter(level.messages.into_iter().map(message)), Some(level.next));
     Ok(answer::ok(&json!({ "data": data, "branches": level.branches, "next": next.filter(|next| !next.is_empty()) })))

@@ -18,7 +18,7 @@ use crate::answer::{self, Answer, ApiError};
 use crate::call::{Call, excerpt};
 use crate::list::JsonRows;
 use crate::listings::PageRequest;
-use crate::node::{Node, Target};
+use crate::node::Node;
 
 pub(super) const FILTERS: &[&str] = &["page", "limit", "_page", "_limit", "like_user_id", "is_superuser"];
 /// Limit for an MQTT password, in bytes.
@@ -169,10 +169,9 @@ pub(super) async fn find(node: &Node, name: &str) -> Result<Identity, ApiError> 
 }
 
 pub(super) async fn query_users(node: &Node, question: IdentityQuestion) -> Result<(Vec<Identity>, String), ApiError> {
-    let said = node.ask(Question::Identities(question), Target::One(node.asker.name())).await?.pop();
-    match said {
+    match node.ask(Question::Identities(question), node.here()).await?.pop() {
         Some((_, Reply::Identities(found))) => Ok((found.rows, found.next)),
-        _ => Err(ApiError::bad("unsupported answer of another version")),
+        _ => Err(ApiError::unsupported_answer()),
     }
 }
 
@@ -191,10 +190,14 @@ pub(super) async fn execute(
             return Err(ApiError::not_found("NOT_FOUND", format!("there is no group `{}`", excerpt(group))));
         }
     }
-    let said = node.command(Question::Identity(order), Target::One(node.asker.name()))?.all().await?.pop();
-    match said {
-        Some((_, Reply::IdentitiesChanged(mut changed))) if !changed.rows.is_empty() => Ok(changed.rows.remove(0)),
-        _ => Err(ApiError::bad("unsupported answer of another version")),
+    first_change(node.command_here(Question::Identity(order)).await?)
+}
+
+/// The result of a command with one name.
+pub(super) fn first_change(reply: Option<Reply>) -> Result<IdentityChanged, ApiError> {
+    match reply {
+        Some(Reply::IdentitiesChanged(mut changed)) if !changed.rows.is_empty() => Ok(changed.rows.remove(0)),
+        _ => Err(ApiError::unsupported_answer()),
     }
 }
 

@@ -20,7 +20,7 @@ use series::{Snapshot, mean, names};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
-use super::node::{Node, Target};
+use super::node::Node;
 
 /// The distance between rows, in milliseconds. Rows are at full tens of seconds of the wall clock, so that those of
 /// several nodes can be added.
@@ -128,8 +128,7 @@ pub(super) async fn run_recorder(node: Arc<Node>, directory: std::path::PathBuf,
         opening.history.peers.persist_in(&directory)?;
         opening.history.own.persist_in(&directory)
     });
-    let opened = opened.await;
-    if let Ok(Err(error)) = opened {
+    if let Ok(Err(error)) = opened.await {
         tracing::warn!(%error, "cannot store the history of the dashboard on disk: keeping it in memory");
     }
     if node.history.own.last() == 0 {
@@ -179,10 +178,9 @@ async fn write(writes: Vec<Write>) {
 }
 
 async fn read_metrics(node: &Node) -> Option<std::collections::HashMap<String, u64>> {
-    let own = Target::One(node.asker.name());
     let mut all = std::collections::HashMap::new();
     for question in [Question::Stats(Nothing {}), Question::Metrics(Nothing {})] {
-        for (_, said) in node.ask(question, own).await.ok()? {
+        for (_, said) in node.ask(question, node.here()).await.ok()? {
             let Reply::Numbers(numbers) = said else { continue };
             all.extend(numbers.numbers.into_iter().map(|number| (number.name, number.value)));
         }

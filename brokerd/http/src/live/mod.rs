@@ -8,14 +8,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use http_body_util::{BodyExt, StreamBody};
-use hyper::StatusCode;
-use hyper::body::Frame;
 use parking_lot::Mutex;
 use snapshot::Sampler;
 use tokio::sync::{mpsc, watch};
-use tokio_stream::StreamExt;
-use tokio_stream::wrappers::ReceiverStream;
 
 use super::answer::{self, Answer, ApiError};
 use super::call::Call;
@@ -27,15 +22,10 @@ const MAX_LIFETIME: Duration = Duration::from_secs(15 * 60);
 /// Limit for open pages, because other requests need connections too.
 const MAX_VIEWERS: usize = 32;
 
+#[derive(Default)]
 pub(super) struct Live {
     snapshots: watch::Sender<Bytes>,
     is_running: Mutex<bool>,
-}
-
-impl Default for Live {
-    fn default() -> Self {
-        Self { snapshots: watch::Sender::new(Bytes::new()), is_running: Mutex::new(false) }
-    }
 }
 
 /// `GET /live`: server-sent events.
@@ -46,7 +36,7 @@ pub(super) async fn stream(node: &Arc<Node>, _: &Call) -> Result<Answer, ApiErro
             "the limit of {MAX_VIEWERS} open pages is reached on this node: close one, or open the dashboard of another \
              node"
         );
-        return Err(ApiError::new(StatusCode::SERVICE_UNAVAILABLE, "BUSY", why));
+        return Err(ApiError::unavailable("BUSY", why));
     }
     if !std::mem::replace(&mut *node.live.is_running.lock(), true) {
         tokio::spawn(brokerd_base::boxed(run_sampler(node.clone())));
@@ -68,8 +58,7 @@ pub(super) async fn stream(node: &Arc<Node>, _: &Call) -> Result<Answer, ApiErro
             () = tokio::time::sleep(MAX_LIFETIME) => {}
         }
     }));
-    let body = StreamBody::new(ReceiverStream::new(body).map(|event| Ok(Frame::data(event))));
-    Ok(answer::with_body(StatusCode::OK, "text/event-stream", BodyExt::boxed(body)))
+    Ok(answer::event_stream(body))
 }
 
 /// Collects snapshots while there are viewers.

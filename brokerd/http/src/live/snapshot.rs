@@ -9,14 +9,13 @@ use brokerd_cluster::{Member, MemberState};
 use proto::admin::node_answer::Answer as Reply;
 use proto::admin::node_question::Question;
 use proto::admin::{Alarm, Client, NodeInfo, Nothing};
-use proto::lists::Rows;
 use serde::Serialize;
 use serde_json::{Value, json};
 use tokio::time::Instant;
 
 use super::rates::{Counters, Rates};
 use crate::api::{BridgeRow, bridge_rows};
-use crate::node::{Node, poll_nodes};
+use crate::node::{Node, poll_nodes, rows_with_nodes};
 
 /// The timeout for each node. The other nodes are shown even if one times out.
 const TIMEOUT_MS: u32 = 1500;
@@ -163,9 +162,7 @@ impl Sampler {
             return;
         }
         let (said, _) = poll_nodes(node, Question::TopClients(TOP_CLIENTS), TIMEOUT_MS).await;
-        let clients =
-            said.into_iter().flat_map(|(of, said)| Client::of(said).into_iter().map(move |it| (of.clone(), it)));
-        self.top_clients = clients.map(|(of, client)| client_json(&of, &client)).collect();
+        self.top_clients = rows_with_nodes(said).iter().map(|(of, client)| client_json(of, client)).collect();
         self.next_search = Some(Instant::now() + SEARCH_INTERVAL.max(begun.elapsed() * IDLE_FACTOR));
     }
 }

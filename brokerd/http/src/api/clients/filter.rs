@@ -3,7 +3,7 @@
 use proto::admin::Client;
 
 use crate::answer::ApiError;
-use crate::api::time;
+use crate::api::time::{self, Span};
 use crate::call::{Call, excerpt};
 
 pub(in crate::api) const FILTERS: &[&str] = &[
@@ -26,16 +26,6 @@ pub(in crate::api) const FILTERS: &[&str] = &[
     "gte_connected_at",
     "lte_connected_at",
 ];
-
-/// An inclusive range, in milliseconds since 1970.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-struct Span(Option<u64>, Option<u64>);
-
-impl Span {
-    fn contains(self, at: u64) -> bool {
-        self.0.is_none_or(|from| from <= at) && self.1.is_none_or(|until| at <= until)
-    }
-}
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Filter {
