@@ -156,10 +156,8 @@ impl Adopter {
 
     /// Releases messages held for a failed node once all its sessions have new owners.
     async fn release(&self) {
-        let up: BTreeSet<String> = {
-            let members = self.cluster.members().into_iter();
-            members.filter(|member| member.state == MemberState::Up).map(|member| member.name).collect()
-        };
+        let up = self.cluster.members().into_iter().filter(|member| member.state == MemberState::Up);
+        let up: BTreeSet<String> = up.map(|member| member.name).collect();
         for node in self.cluster.orphaned() {
             if up.contains(&*node) || self.cluster.claims().all_have_adopted(&node).await {
                 self.cluster.rematch(&node).await;

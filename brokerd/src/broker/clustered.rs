@@ -40,7 +40,7 @@ pub(super) async fn start(
         alarms: base.alarms.clone(),
         tickets: base.tickets.clone(),
         has_replicas: super::replicas::are_enabled(config, base),
-        sessions_move: base.store.as_ref().is_some_and(|store| store.caps().is_shared),
+        sessions_move: base.shared_store().is_some(),
     })
     .await?;
     if base.store.is_some() {

@@ -1,6 +1,5 @@
 //! Connects the modules: implements traits of one with types of another.
 
-use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -206,8 +205,7 @@ impl HandOver for Peers {
 /// Creates the drain. It moves offline sessions to other nodes only if each node has its own store. In a shared store
 /// they stay, and others take them over once this node is gone.
 pub(super) fn drain(config: &Config, base: &NodeParts, cluster: Option<&Cluster>, listeners: &Arc<Listeners>) -> Drain {
-    let is_shared = base.store.as_ref().is_some_and(|store| store.caps().is_shared);
-    let peers = cluster.filter(|_| !is_shared).cloned();
+    let peers = cluster.filter(|_| base.shared_store().is_none()).cloned();
     let sessions = peers.map(|cluster| Arc::new(Peers { workers: base.workers.clone(), cluster }) as Arc<dyn HandOver>);
     Drain::new(DrainParts {
         workers: base.workers.clone(),
@@ -248,7 +246,7 @@ pub(super) fn outside(
 
 pub(super) fn sys(base: &NodeParts, this_node: Arc<ThisNode>, listeners: &Arc<Listeners>) -> Sys {
     let (workers, retained, listeners) = (base.workers.clone(), base.retained.clone(), listeners.clone());
-    let gather = move || -> Pin<Box<dyn Future<Output = Figures> + Send>> {
+    let gather = move || -> Boxed<'static, Figures> {
         let (this_node, workers) = (this_node.clone(), workers.clone());
         let (retained, listeners) = (retained.clone(), listeners.clone());
         Box::pin(async move {

@@ -19,7 +19,7 @@ use brokerd_base::retain::Retained;
 use brokerd_base::time::NodeClock;
 use brokerd_cluster::{Cluster, MemberState};
 use brokerd_config::{Bridge, Config};
-use brokerd_engine::worker::{Restored, Workers};
+use brokerd_engine::worker::Workers;
 use parking_lot::Mutex;
 use platform::hash::HashSet;
 use store::archive::{Applied, ArchiveError, Checked, Contents, Skipped, apply_except, check};
@@ -281,7 +281,7 @@ impl Importer {
     async fn load_sessions(&self, sids: HashSet<Sid>) -> Result<u64, StoreError> {
         let (mut count, mut after) = (0, None);
         while let Some(store) = &self.store {
-            let mut restored = self.empty_parts();
+            let mut restored = persistence::empty_parts(&self.workers);
             let page = store.scan_sessions(after, PAGE_SIZE, true).await?;
             for head in page.items.into_iter().filter(|head| sids.contains(&head.sid)) {
                 count += u64::from(!head.record.as_ref().is_some_and(is_bridge_session));
@@ -297,15 +297,11 @@ impl Importer {
     }
 
     async fn load_delayed(&self, delayed: Vec<store::Delayed>) {
-        let mut restored = self.empty_parts();
+        let mut restored = persistence::empty_parts(&self.workers);
         for kept in delayed {
             restored[usize::from(self.workers.worker_of(&kept.client_id))].delayed.push(kept);
         }
         self.workers.take_up(restored).await;
-    }
-
-    fn empty_parts(&self) -> Vec<Restored> {
-        (0..self.workers.workers()).map(|_| Restored::default()).collect()
     }
 
     /// The last steps, which need all sessions in the workers. No timer may have run yet.

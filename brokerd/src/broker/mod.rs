@@ -40,7 +40,6 @@ use brokerd_admin::health::{Health, Readiness, Subject};
 use brokerd_base::alarms::{Board, Repeats};
 use brokerd_base::audit::Audit;
 use brokerd_base::datadir::{self, DataDir, Entry};
-use brokerd_base::limits;
 use brokerd_base::metrics::Metrics;
 use brokerd_base::overload::Overload;
 use brokerd_base::registry::{Clock, ClusterRegistry, StandaloneRegistry};
@@ -48,6 +47,7 @@ use brokerd_base::retain::{self, Retained};
 use brokerd_base::router::{self, Forward, Index, StandaloneForward};
 use brokerd_base::tickets::Tickets;
 use brokerd_base::time::{self, ClockGap, NodeClock, wall_nanos};
+use brokerd_base::{boxed, limits};
 use brokerd_cluster::Cluster;
 use brokerd_config::{self as config, Config};
 use brokerd_connectors::Bridges;
@@ -206,9 +206,7 @@ impl Broker {
         let late_clock = base.gap.clone().map(|gap| LateClock::new(&base, gap, &restored, serial));
         base.start_workers(config, cluster.as_ref(), restored).await?;
         let handoff_stop = CancellationToken::new();
-        handoff
-            .iter()
-            .for_each(|handoff| drop(tokio::spawn(brokerd_base::boxed(handoff.clone().run(handoff_stop.clone())))));
+        handoff.iter().for_each(|handoff| drop(tokio::spawn(boxed(handoff.clone().run(handoff_stop.clone())))));
         let handoff_stop = handoff_stop.drop_guard();
         let this_node = ThisNode::new(glue::info(&base), Arc::new(glue::local(&base, &listeners))).configured(settings);
         let drain = glue::drain(config, &base, cluster.as_ref(), &listeners);
@@ -240,40 +238,35 @@ impl Broker {
             .map(|cluster| Arc::new(glue::Membership { cluster, handoff: handoff.clone() }) as Arc<dyn Nodes>);
         let admin = base.serve_admin(config, admin_tls, nodes.clone(), &this_node).await?;
         let asker = Asker::new(this_node.clone(), nodes);
-        let watched = ready::NodeStatus::new(
+        let watched = Arc::new(ready::NodeStatus::new(
             &base,
             this_node.clone(),
             drain.clone(),
             cluster.clone(),
             handoff.clone(),
             importer.clone(),
-        );
-        let watched = Arc::new(watched.with_bridges(Some(bridges.clone())));
+            bridges.clone(),
+        ));
         let sys = glue::sys(&base, this_node, &listeners);
         let tasks = TaskTracker::new();
         if let Some(identities) = base.identities.clone() {
             user_db::set_reviewer(&identities, &base.workers).await;
             let work = user_db::run(identities.clone(), peers, base.alarms.clone(), upkeep.clone());
-            tasks.spawn(brokerd_base::boxed(async move { drop(identities.spawn(work).await) }));
+            tasks.spawn(boxed(async move { drop(identities.spawn(work).await) }));
         }
         if cluster.is_some() {
-            tasks.spawn(brokerd_base::boxed(rules.clone().run_sync(upkeep.clone())));
-            tasks.spawn(brokerd_base::boxed(orphans.watch(bridges.clone(), asker.clone(), upkeep.clone())));
+            tasks.spawn(boxed(rules.clone().run_sync(upkeep.clone())));
+            tasks.spawn(boxed(orphans.watch(bridges.clone(), asker.clone(), upkeep.clone())));
             let rulebook = base.workers.rulebook().clone();
-            tasks.spawn(brokerd_base::boxed(rule_engine::watch(
-                rulebook,
-                asker.clone(),
-                base.alarms.clone(),
-                upkeep.clone(),
-            )));
+            tasks.spawn(boxed(rule_engine::watch(rulebook, asker.clone(), base.alarms.clone(), upkeep.clone())));
         }
         if let config::Discovery::Kubernetes(settings) = &config.cluster.discovery {
-            tasks.spawn(brokerd_base::boxed(scale_in::run(settings.clone(), asker.clone(), upkeep.clone())));
+            tasks.spawn(boxed(scale_in::run(settings.clone(), asker.clone(), upkeep.clone())));
         }
         tasks::start_maintenance(&tasks, &upkeep, config, &base, cluster.as_ref());
 
         if let Some(late_clock) = late_clock {
-            tasks.spawn(brokerd_base::boxed(late_clock.run(upkeep.clone())));
+            tasks.spawn(boxed(late_clock.run(upkeep.clone())));
         }
         tasks::start_monitors(&tasks, &upkeep, config, &base, &listeners, &watched, taken);
         let NodeParts { access, workers, metrics, store, reread, reload_lock, joined, identities, alarms, .. } = base;
@@ -354,7 +347,7 @@ impl Broker {
     async fn publish_sys(&self, mut sys: Sys, interval: Duration) {
         if !interval.is_zero() {
             sys.publish().await;
-            self.tasks.spawn(brokerd_base::boxed(sys.run(interval, self.upkeep.clone())));
+            self.tasks.spawn(boxed(sys.run(interval, self.upkeep.clone())));
         }
     }
 
@@ -541,6 +534,11 @@ impl NodeParts {
         self.gap.as_ref().map_or_else(time::wall_millis, |gap| gap.wall())
     }
 
+    /// The store, if other nodes use it too.
+    fn shared_store(&self) -> Option<Arc<Store>> {
+        self.store.clone().filter(|store| store.caps().is_shared)
+    }
+
     /// Whether no other node reads this node's store.
     fn has_private_store(&self) -> bool {
         self.store.as_ref().is_some_and(|store| !store.caps().is_shared)
@@ -552,37 +550,28 @@ impl NodeParts {
         cluster: Option<&Cluster>,
         restored: Vec<Restored>,
     ) -> std::io::Result<()> {
-        let forward: Arc<dyn Forward> = match cluster {
-            Some(cluster) => cluster.forwarder(),
-            None => Arc::new(StandaloneForward),
+        let (forward, elsewhere): (Arc<dyn Forward>, Arc<dyn ClusterRegistry>) = match cluster {
+            Some(cluster) => (cluster.forwarder(), cluster.claims()),
+            None => (Arc::new(StandaloneForward), Arc::new(StandaloneRegistry::new(self.clock.clone()))),
         };
-        let elsewhere: Arc<dyn ClusterRegistry> = match cluster {
-            Some(cluster) => cluster.claims(),
-            None => Arc::new(StandaloneRegistry::new(self.clock.clone())),
+        let dependencies = Dependencies {
+            index: self.index.clone(),
+            retained: self.retained.clone(),
+            clock: self.clock.clone(),
+            system: self.system.clone(),
+            forward,
+            elsewhere,
+            access: self.access.clone(),
+            overload: self.overload.clone(),
+            repeats: self.repeats.clone(),
+            metrics: self.metrics.clone(),
+            origin: glue::origin(&self.name, self.generation),
+            time: self.time,
+            begins: self.joined.clone(),
+            node: self.name.as_str().into(),
+            store: self.store.clone(),
         };
-        self.workers
-            .start(
-                config,
-                Dependencies {
-                    index: self.index.clone(),
-                    retained: self.retained.clone(),
-                    clock: self.clock.clone(),
-                    system: self.system.clone(),
-                    forward,
-                    elsewhere,
-                    access: self.access.clone(),
-                    overload: self.overload.clone(),
-                    repeats: self.repeats.clone(),
-                    metrics: self.metrics.clone(),
-                    origin: glue::origin(&self.name, self.generation),
-                    time: self.time,
-                    begins: self.joined.clone(),
-                    node: self.name.as_str().into(),
-                    store: self.store.clone(),
-                },
-                restored,
-            )
-            .await
+        self.workers.start(config, dependencies, restored).await
     }
 
     async fn serve_admin(

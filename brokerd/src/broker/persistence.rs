@@ -6,7 +6,7 @@ use std::sync::Arc;
 use brokerd_base::registry::delayed_origin;
 use brokerd_base::retain::{self, Change, Content, Retained, RetainedWriter};
 use brokerd_base::time::{NodeClock, Reading};
-use brokerd_engine::worker::Restored;
+use brokerd_engine::worker::{Restored, Workers};
 use brokerd_handoff::Handoff;
 use store::{Batch, Op, SessionHead, Stamp, Store, StoreError, Survives};
 use tokio::time::Instant;
@@ -15,8 +15,14 @@ use super::NodeParts;
 use super::open_store::retry_store;
 
 const PAGE_SIZE: usize = 1000;
+
+/// One part for each worker.
+pub(super) fn empty_parts(workers: &Workers) -> Vec<Restored> {
+    (0..workers.workers()).map(|_| Restored::default()).collect()
+}
+
 pub(super) async fn restore(base: &NodeParts, has_replicas: bool) -> anyhow::Result<Vec<Restored>> {
-    let mut restored: Vec<Restored> = (0..base.workers.workers()).map(|_| Restored::default()).collect();
+    let mut restored = empty_parts(&base.workers);
     let Some(store) = &base.store else { return Ok(restored) };
     if has_replicas && Handoff::is_labelled(store).await? {
         return Ok(restored); // the view decides whether they are current

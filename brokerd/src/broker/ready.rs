@@ -40,7 +40,7 @@ pub(super) struct NodeStatus {
     awaits_replica: AtomicBool,
     handoff: Option<Arc<Handoff>>,
     since: Instant,
-    bridges: Option<Arc<Bridges>>,
+    bridges: Arc<Bridges>,
     rulebook: Arc<Rulebook>,
     importer: Arc<Importer>,
 }
@@ -53,27 +53,22 @@ impl NodeStatus {
         cluster: Option<Cluster>,
         handoff: Option<Arc<Handoff>>,
         importer: Arc<Importer>,
+        bridges: Arc<Bridges>,
     ) -> Self {
-        let (store, overload) = (base.store.clone(), base.overload.clone());
-        let (awaits_replica, since) = (AtomicBool::new(handoff.is_some()), Instant::now());
         Self {
             this_node,
             drain,
             cluster,
-            store,
-            overload,
+            store: base.store.clone(),
+            overload: base.overload.clone(),
             is_full: AtomicBool::new(false),
-            awaits_replica,
+            awaits_replica: AtomicBool::new(handoff.is_some()),
             handoff,
-            since,
-            bridges: None,
+            since: Instant::now(),
+            bridges,
             importer,
             rulebook: base.workers.rulebook().clone(),
         }
-    }
-
-    pub(super) fn with_bridges(self, bridges: Option<Arc<Bridges>>) -> Self {
-        Self { bridges, ..self }
     }
 
     /// Applies only once after a start: when a node fails, the others create new replicas and remain ready.
@@ -154,7 +149,6 @@ impl Subject for NodeStatus {
     }
 
     fn named(&self) -> Vec<Named> {
-        let of_bridges = self.bridges.as_deref().map(bridging::metric_values).unwrap_or_default();
-        of_bridges.into_iter().chain(rule_engine::metric_values(&self.rulebook)).collect()
+        bridging::metric_values(&self.bridges).into_iter().chain(rule_engine::metric_values(&self.rulebook)).collect()
     }
 }

@@ -244,15 +244,11 @@ impl Network for Node {
     }
 
     fn contacts(&self) -> Vec<Contact> {
-        let convert =
-            |cluster::Contact {
-                 process: Process { name, generation },
-                 ip,
-                 is_linked,
-                 is_down,
-                 has_ended,
-                 replicates,
-             }| Contact { name, generation, is_linked, is_down, has_ended, ip, replicates };
+        let convert = |contact| {
+            let cluster::Contact { process, ip, is_linked, is_down, has_ended, replicates } = contact;
+            let Process { name, generation } = process;
+            Contact { name, generation, is_linked, is_down, has_ended, ip, replicates }
+        };
         self.cluster.contacts().into_iter().map(convert).collect()
     }
 

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use brokerd_base::boxed;
 use brokerd_cluster::Cluster;
 use brokerd_config::Config;
 use brokerd_engine::listener::Listeners;
@@ -19,18 +20,18 @@ pub(super) fn start_maintenance(
     base: &NodeParts,
     cluster: Option<&Cluster>,
 ) {
-    tasks.spawn(brokerd_base::boxed(upkeep::run(upkeep::Upkeep::new(base, cluster.cloned()), stop.clone())));
+    tasks.spawn(boxed(upkeep::run(upkeep::Upkeep::new(base, cluster.cloned()), stop.clone())));
     // This runs without external login sources too, because a reload may add one.
     let (access, workers, alarms) = (base.access.clone(), base.workers.clone(), base.alarms.clone());
-    tasks.spawn(brokerd_base::boxed(external_auth::run(access, workers, alarms, stop.clone())));
-    if let Some(store) = base.store.clone().filter(|store| store.caps().is_shared) {
+    tasks.spawn(boxed(external_auth::run(access, workers, alarms, stop.clone())));
+    if let Some(store) = base.shared_store() {
         let (cluster, node, counters) = (cluster.cloned(), base.name.clone(), base.metrics.block());
-        tasks.spawn(brokerd_base::boxed(expiry::Expirer { store, cluster, node, counters }.run(stop.clone())));
+        tasks.spawn(boxed(expiry::Expirer { store, cluster, node, counters }.run(stop.clone())));
     }
-    if let (Some(cluster), Some(store)) = (cluster, base.store.clone().filter(|store| store.caps().is_shared)) {
+    if let (Some(cluster), Some(store)) = (cluster, base.shared_store()) {
         let (cluster, workers, clock) = (cluster.clone(), base.workers.clone(), base.clock.clone());
         let adopter = adopt::Adopter { store, cluster, workers, clock, down_after: config.cluster.down_after };
-        tasks.spawn(brokerd_base::boxed(adopter.run(stop.clone())));
+        tasks.spawn(boxed(adopter.run(stop.clone())));
     }
 }
 
@@ -44,21 +45,15 @@ pub(super) fn start_monitors(
     watched: &Arc<ready::NodeStatus>,
     taken: Gauge,
 ) {
-    tasks.spawn(brokerd_base::boxed(watch::memory(base.overload.clone(), taken, base.alarms.clone(), stop.clone())));
+    tasks.spawn(boxed(watch::memory(base.overload.clone(), taken, base.alarms.clone(), stop.clone())));
     let (counters, name) = (base.metrics.block(), base.name.clone());
-    tasks.spawn(brokerd_base::boxed(watch::descriptors(
-        listeners.clone(),
-        counters,
-        base.alarms.clone(),
-        name,
-        stop.clone(),
-    )));
-    tasks.spawn(brokerd_base::boxed(watch::clients(base.repeats.clone(), base.alarms.clone(), stop.clone())));
-    tasks.spawn(brokerd_base::boxed(watch::certificates(listeners.clone(), base.alarms.clone(), stop.clone())));
-    tasks.spawn(brokerd_base::boxed(watch::queues(base.workers.clone(), base.alarms.clone(), stop.clone())));
-    tasks.spawn(brokerd_base::boxed(watch::log(base.metrics.block(), stop.clone())));
-    tasks.spawn(brokerd_base::boxed(watch::passwords(base.access.clone(), stop.clone())));
-    tasks.spawn(brokerd_base::boxed(base.alarm_history.clone().keep(stop.clone())));
+    tasks.spawn(boxed(watch::descriptors(listeners.clone(), counters, base.alarms.clone(), name, stop.clone())));
+    tasks.spawn(boxed(watch::clients(base.repeats.clone(), base.alarms.clone(), stop.clone())));
+    tasks.spawn(boxed(watch::certificates(listeners.clone(), base.alarms.clone(), stop.clone())));
+    tasks.spawn(boxed(watch::queues(base.workers.clone(), base.alarms.clone(), stop.clone())));
+    tasks.spawn(boxed(watch::log(base.metrics.block(), stop.clone())));
+    tasks.spawn(boxed(watch::passwords(base.access.clone(), stop.clone())));
+    tasks.spawn(boxed(base.alarm_history.clone().keep(stop.clone())));
     let telling = otel::Parts {
         settings: config.otel.clone(),
         node: base.name.clone(),
@@ -67,12 +62,12 @@ pub(super) fn start_monitors(
         alarms: base.alarms.clone(),
         counters: base.metrics.block(),
     };
-    tasks.spawn(brokerd_base::boxed(otel::run(telling, stop.clone())));
+    tasks.spawn(boxed(otel::run(telling, stop.clone())));
     if let Some(store) = base.store.clone() {
         let place = base.data.path().to_owned();
         if !store.caps().is_shared {
-            tasks.spawn(brokerd_base::boxed(watched.clone().poll_capacity(store.clone(), stop.clone())));
+            tasks.spawn(boxed(watched.clone().poll_capacity(store.clone(), stop.clone())));
         }
-        tasks.spawn(brokerd_base::boxed(watch::store(store, place, base.alarms.clone(), stop.clone())));
+        tasks.spawn(boxed(watch::store(store, place, base.alarms.clone(), stop.clone())));
     }
 }

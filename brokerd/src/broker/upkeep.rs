@@ -28,11 +28,10 @@ pub(super) struct Upkeep {
 
 impl Upkeep {
     pub(super) fn new(base: &NodeParts, cluster: Option<Cluster>) -> Self {
-        let (data, clock, retained) = (base.data.clone(), base.clock.clone(), base.retained.clone());
         Self {
-            data,
-            clock,
-            retained,
+            data: base.data.clone(),
+            clock: base.clock.clone(),
+            retained: base.retained.clone(),
             keeper: base.retained_keeper(),
             cluster,
             time: base.time,
@@ -41,25 +40,23 @@ impl Upkeep {
         }
     }
 
+    fn store_changes(&self, changes: Vec<Change>) {
+        if let Some(keeper) = &self.keeper {
+            keeper.keep(changes, Box::new(|_| ()));
+        }
+    }
+
     /// Corrects the stamps of messages that were retained while the clock was far ahead.
     fn correct_stamps(&self) {
         if let Some((time, excess)) = self.clock.take_excess() {
-            self.retained.lower(time, excess, |changes| {
-                if let Some(keeper) = &self.keeper {
-                    keeper.keep(changes, Box::new(|_| ()));
-                }
-            });
+            self.retained.lower(time, excess, |changes| self.store_changes(changes));
         }
     }
 
     fn run_once(&self) -> Result<(), datadir::Error> {
         self.correct_stamps();
         let now = self.time.now();
-        let keep = |changes: Vec<Change>| {
-            if let Some(keeper) = &self.keeper {
-                keeper.keep(changes, Box::new(|_| ())); // a failed change is repeated after the next start
-            }
-        };
+        let keep = |changes| self.store_changes(changes); // a failed change is repeated after the next start
         self.retained.expire(now, self.clock.now(), keep);
         self.retained.forget_deletions(self.clock.now(), keep);
         if let (Some(cluster), Some(_)) = (&self.cluster, &self.keeper) {

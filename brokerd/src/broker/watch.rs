@@ -127,12 +127,8 @@ pub(super) async fn queues(workers: Workers, alarms: Arc<Board>, stop: Cancellat
                 "Add the section, and run `brokerctl conf reload`. If the bridge is gone for good, `brokerctl sessions \
                  delete` deletes its session with these messages.",
             );
-            AlarmCause::warning(
-                "bridge_unknown",
-                name,
-                what,
-                command_with_name("brokerctl sessions show", &session, "brokerctl sessions list"),
-            )
+            let next = command_with_name("brokerctl sessions show", &session, "brokerctl sessions list");
+            AlarmCause::warning("bridge_unknown", name, what, next)
         };
         let found = workers.unknown_bridges().await.into_iter().map(alarm).collect();
         alarms.report("unknown bridges", found, Instant::now());
@@ -179,12 +175,8 @@ pub(super) async fn memory(overload: Arc<Overload>, taken: Gauge, alarms: Arc<Bo
         let alarm = |(used, limit, steps): (u64, u64, String)| {
             let remedy = "Find the largest queues, or raise node.max_memory.";
             let what = Description::new(format!("memory is low: {steps}"), remedy);
-            AlarmCause::critical(
-                "overload",
-                "memory",
-                what.field("used_mib", used).field("limit_mib", limit),
-                "brokerctl top",
-            )
+            let what = what.field("used_mib", used).field("limit_mib", limit);
+            AlarmCause::critical("overload", "memory", what, "brokerctl top")
         };
         alarms.report("overload", overload.state().map(alarm).into_iter().collect(), Instant::now());
         if tokio::time::timeout(POLL_INTERVAL, stop.cancelled()).await.is_ok() {

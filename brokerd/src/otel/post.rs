@@ -40,17 +40,9 @@ async fn post_http(to: &Collector, body: Vec<u8>) -> Result<PartialSuccess, Stri
         headers.extend([header.ok_or_else(|| format!("the header `{}` is not valid in HTTP", escape_for_log(name)))?]);
     }
     let (base, path, json) = (&*to.base, &*to.path, Some(body.into()));
+    let request = HttpRequest { base, path, json, headers, largest: MAX_RESPONSE_SIZE, ..<_>::default() };
     // An unreadable response with a success status still means that the report was accepted.
-    let answer = match http_client::send(HttpRequest {
-        base,
-        path,
-        json,
-        headers,
-        largest: MAX_RESPONSE_SIZE,
-        ..<_>::default()
-    })
-    .await
-    {
+    let answer = match http_client::send(request).await {
         Ok((status, _)) if !status.is_success() => return Err(format!("it answers {status}")),
         Ok((_, answer)) => ExportResponse::decode(answer).ok(),
         Err(why) if why == http_client::TOO_LARGE => None,

@@ -90,8 +90,7 @@ impl Unfinished {
         let Written { applied, skipped, tables } = importer.write(checked, <_>::default()).await?;
         tables.commit().await?;
         // From a shared store, a start loads only the delayed messages with this node's name.
-        let is_shared = importer.store.as_ref().is_some_and(|store| store.caps().is_shared);
-        let delayed = if is_shared { applied.delayed } else { Vec::new() };
+        let delayed = if base.shared_store().is_some() { applied.delayed } else { Vec::new() };
         let (metrics, alarms) = (base.metrics.clone(), base.alarms.clone());
         Ok(Self { metrics, alarms, skipped, delayed, imported: Imported { contents: applied.contents, skipped: 0 } })
     }
@@ -104,11 +103,8 @@ impl Unfinished {
         tracing::info!(imported = ?self.imported, "imported an archive");
         let lost =
             self.metrics.totals().into_iter().find(|(name, lost)| *name == "delivery.dropped.superseded" && *lost > 0);
-        self.alarms.report(
-            "restore",
-            lost.map(|(_, lost)| incomplete_alarm(lost)).into_iter().collect(),
-            Instant::now(),
-        );
+        let alarm = lost.map(|(_, lost)| incomplete_alarm(lost));
+        self.alarms.report("restore", alarm.into_iter().collect(), Instant::now());
         Ok(())
     }
 }
