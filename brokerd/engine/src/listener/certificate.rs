@@ -96,8 +96,7 @@ fn server_config(
     let TlsFiles { certified, authorities, revocations, .. } = contents.clone();
     let provider = Arc::new(ring::default_provider());
     let builder = ServerConfig::builder_with_provider(provider.clone());
-    let builder = builder.with_safe_default_protocol_versions().map_err(|error| error.to_string());
-    let builder = builder.map_err(file_error("certificate", &tls.certificate))?;
+    let builder = builder.with_safe_default_protocol_versions().map_err(file_error("certificate", &tls.certificate))?;
     // Tickets are valid only among listeners with the same rules for client certificates.
     // CRLs are not part of `trust`, or each new CRL would cost every client a full handshake.
     let mut trust = vec![u8::from(tls.require_client_certificate)];
@@ -107,15 +106,12 @@ fn server_config(
             let mut roots = RootCertStore::empty();
             for authority in &authorities {
                 trust.extend_from_slice(authority);
-                roots
-                    .add(authority.clone())
-                    .map_err(|error| error.to_string())
-                    .map_err(file_error("client_ca", path))?;
+                roots.add(authority.clone()).map_err(file_error("client_ca", path))?;
             }
             let verifier = WebPkiClientVerifier::builder_with_provider(Arc::new(roots), provider);
             let verifier =
                 if tls.require_client_certificate { verifier } else { verifier.allow_unauthenticated() }.build();
-            let verifier = verifier.map_err(|error| error.to_string()).map_err(file_error("client_ca", path))?;
+            let verifier = verifier.map_err(file_error("client_ca", path))?;
             let verifier = ExplainingVerifier { inner: verifier, authorities, revocations: revocations.clone() };
             builder.with_client_cert_verifier(Arc::new(verifier))
         }
@@ -144,9 +140,8 @@ pub(super) fn load_for_service(certificate: &Path, key: &Path, protocols: &[&[u8
     let certified = tls_files::read_certified_key(certificate, key)?;
     let contents = TlsFiles::from_certificate(certified.clone());
     let builder = ServerConfig::builder_with_provider(Arc::new(ring::default_provider()));
-    let builder = builder.with_safe_default_protocol_versions().map_err(|error| error.to_string());
-    let builder = builder.map_err(file_error("certificate", certificate))?.with_no_client_auth();
-    let mut config = builder.with_cert_resolver(Arc::new(SingleCertAndKey::from(certified)));
+    let builder = builder.with_safe_default_protocol_versions().map_err(file_error("certificate", certificate))?;
+    let mut config = builder.with_no_client_auth().with_cert_resolver(Arc::new(SingleCertAndKey::from(certified)));
     config.alpn_protocols = protocols.iter().map(|protocol| protocol.to_vec()).collect();
     Ok(LoadedTls::new(config, contents, files))
 }

@@ -44,7 +44,7 @@ impl TlsFiles {
         let (file, error) = Revocations::read_usable(path, &authorities);
         if let Some(error) = &error {
             // A new CA is trusted only once it has a CRL. Otherwise its revoked clients could connect.
-            let known = &fall_back(file_error("crl", path)(error.to_string()))?.authorities;
+            let known = &fall_back(file_error("crl", path)(error))?.authorities;
             authorities
                 .retain(|ca| known.contains(ca) || matches!(error, CrlError::UnknownIssuer(_)) && file.has_list_of(ca));
             if authorities.is_empty() {
@@ -68,8 +68,8 @@ impl TlsFiles {
     }
 }
 
-pub(super) fn file_error(key: &'static str, path: &Path) -> impl Fn(String) -> FileError {
-    move |why| (key, path.to_owned(), why)
+pub(super) fn file_error<E: ToString>(key: &'static str, path: &Path) -> impl Fn(E) -> FileError {
+    move |why| (key, path.to_owned(), why.to_string())
 }
 
 pub(super) fn read_certified_key(certificate: &Path, key: &Path) -> Result<Arc<CertifiedKey>, FileError> {

@@ -112,12 +112,12 @@ impl Sockets {
 /// Assigns a number to a socket, by which epoll reports it to the worker. `is_known` means that the socket is already
 /// registered.
 pub(super) fn assign_number(registry: &Registry, socket: RawFd, number: u32, is_known: bool) -> io::Result<()> {
-    let (mut source, token) = (SourceFd(&socket), Token(number as usize));
-    if is_known {
-        registry.reregister(&mut source, token, Interest::READABLE)
-    } else {
-        registry.register(&mut source, token, Interest::READABLE)
-    }
+    register(registry, socket, Token(number as usize), Interest::READABLE, is_known)
+}
+
+fn register(registry: &Registry, socket: RawFd, token: Token, interest: Interest, is_known: bool) -> io::Result<()> {
+    let source = &mut SourceFd(&socket);
+    if is_known { registry.reregister(source, token, interest) } else { registry.register(source, token, interest) }
 }
 
 /// Also reports the socket when the kernel can take more data.
@@ -182,15 +182,9 @@ impl Readiness {
     /// Registers the socket for a task. `is_known` means that the epoll instance already has the socket.
     fn register_task(&self, socket: RawFd, interest: Interest, is_known: bool) -> io::Result<()> {
         let slot = self.0.lock().slot;
-        let mut source = SourceFd(&socket);
         let new = with_tasks(|tasks| {
             let at = slot.unwrap_or_else(|| tasks.waiting.insert(self.0.clone()));
-            let token = Token(TASK_BIT | at);
-            let told = if is_known {
-                tasks.registry.reregister(&mut source, token, interest)
-            } else {
-                tasks.registry.register(&mut source, token, interest)
-            };
+            let told = register(&tasks.registry, socket, Token(TASK_BIT | at), interest, is_known);
             if told.is_err() && slot.is_none() {
                 tasks.waiting.remove(at);
             }

@@ -64,14 +64,10 @@ fn parse_v1(bytes: &[u8]) -> Result<Option<(usize, Header)>, Malformed> {
         "TCP6" => text.parse().map(IpAddr::V6).ok(),
         _ => None,
     };
-    let (source, _) = (
-        address(source).ok_or(Malformed("source address"))?,
-        address(destination).ok_or(Malformed("destination address"))?,
-    );
-    let (port, _) = (
-        parse_port(source_port).ok_or(Malformed("source port"))?,
-        parse_port(destination_port).ok_or(Malformed("destination port"))?,
-    );
+    let source = address(source).ok_or(Malformed("source address"))?;
+    address(destination).ok_or(Malformed("destination address"))?;
+    let port = parse_port(source_port).ok_or(Malformed("source port"))?;
+    parse_port(destination_port).ok_or(Malformed("destination port"))?;
     Ok(Some((end + 1, Header::Client(Some(SocketAddr::new(source, port))))))
 }
 

@@ -2,7 +2,7 @@
 
 use std::io::{self, ErrorKind, IoSlice, Read, Write};
 use std::net::TcpStream;
-use std::os::fd::{AsFd, AsRawFd, RawFd};
+use std::os::fd::{AsFd, AsRawFd, BorrowedFd, RawFd};
 use std::os::unix::net::UnixStream;
 use std::task::{Context, Poll};
 
@@ -25,10 +25,7 @@ pub enum StdSocket {
 
 impl AsRawFd for StdSocket {
     fn as_raw_fd(&self) -> RawFd {
-        match self {
-            Self::Tcp(socket) => socket.as_raw_fd(),
-            Self::Unix(socket) => socket.as_raw_fd(),
-        }
+        self.fd().as_raw_fd()
     }
 }
 
@@ -39,6 +36,13 @@ pub(super) struct Socket {
 }
 
 impl StdSocket {
+    fn fd(&self) -> BorrowedFd<'_> {
+        match self {
+            Self::Tcp(socket) => socket.as_fd(),
+            Self::Unix(socket) => socket.as_fd(),
+        }
+    }
+
     pub(super) fn into_async(self) -> Socket {
         Socket { socket: self, readiness: Some(Readiness::new()) }
     }
@@ -87,20 +91,12 @@ impl Socket {
 
     /// Whether the kernel holds unread data, even if epoll has not reported it yet.
     pub(super) fn has_unread(&self) -> bool {
-        let unread = match &self.socket {
-            StdSocket::Tcp(socket) => ioctl_fionread(socket),
-            StdSocket::Unix(socket) => ioctl_fionread(socket),
-        };
-        unread.is_ok_and(|bytes| bytes > 0)
+        ioctl_fionread(self.socket.fd()).is_ok_and(|bytes| bytes > 0)
     }
 
     /// Whether the other side has closed the connection, even if unread data precedes the end.
     pub(super) fn is_abandoned(&self) -> bool {
-        let socket = match &self.socket {
-            StdSocket::Tcp(socket) => socket.as_fd(),
-            StdSocket::Unix(socket) => socket.as_fd(),
-        };
-        poll(&mut [PollFd::from_borrowed_fd(socket, PollFlags::RDHUP)], Some(&Timespec::default())) == Ok(1)
+        poll(&mut [PollFd::from_borrowed_fd(self.socket.fd(), PollFlags::RDHUP)], Some(&Timespec::default())) == Ok(1)
     }
 
     /// Limits unsent data in the kernel. Some systems lack this option and buffer more.
@@ -111,10 +107,7 @@ impl Socket {
     }
 
     pub(super) fn shutdown_write(&self) {
-        let _ = match &self.socket {
-            StdSocket::Tcp(socket) => shutdown(socket, Shutdown::Write),
-            StdSocket::Unix(socket) => shutdown(socket, Shutdown::Write),
-        }; // fails if the client has already disconnected
+        let _ = shutdown(self.socket.fd(), Shutdown::Write); // fails if the client has already disconnected
     }
 
     pub(super) fn try_write(&self, bytes: &[u8]) -> io::Result<usize> {

@@ -25,13 +25,15 @@ pub(super) enum FrameError {
     TooBig = 1009,
 }
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 enum Frame {
+    #[default]
     Header,
     Data,
     Control(Control),
 }
 
+#[derive(Default)]
 pub(super) struct WebSocket {
     /// Bytes that arrived together with the upgrade request, not decoded yet.
     pub(super) unread: Vec<u8>,
@@ -55,24 +57,7 @@ pub(super) struct WebSocket {
 impl WebSocket {
     /// `most` limits the size of a message. It may be generous, because messages are not buffered.
     pub(super) fn new(unread: Vec<u8>, max_message_size: u64) -> Self {
-        Self {
-            unread,
-            header: [0; MAX_HEADER],
-            header_length: 0,
-            frame: Frame::Header,
-            left: 0,
-            mask: [0; 4],
-            is_final: true,
-            is_in_message: false,
-            message_size: 0,
-            max_message_size,
-            control: Vec::new(),
-            out_header: [0; 10],
-            out_header_left: 0,
-            out_left: 0,
-            out_control: Vec::new(),
-            has_ended: false,
-        }
+        Self { unread, max_message_size, is_final: true, ..Self::default() }
     }
 
     /// Decodes in place. Returns the number of payload bytes, which are now at the start of `bytes`.
@@ -179,7 +164,6 @@ impl WebSocket {
             Frame::Control(Control::Close) => {
                 let code = control.first_chunk().map(|code| u16::from_be_bytes(*code));
                 self.queue_close(code);
-                self.has_ended = true;
             }
             Frame::Control(_) | Frame::Header => {}
             Frame::Data => {
