@@ -7,7 +7,7 @@ use brokerd_access::auth::Access;
 use brokerd_base::BackgroundThread;
 use brokerd_base::alarms::Repeats;
 use brokerd_base::overload::Overload;
-use brokerd_base::registry::{Clock, ClusterRegistry};
+use brokerd_base::registry::{Clock, ClusterRegistry, Epoch};
 use brokerd_base::retain::Retained;
 use brokerd_base::router::{Forward, Index};
 use brokerd_base::time::{NodeClock, Reading};
@@ -76,6 +76,11 @@ impl Shared {
 
     pub(crate) fn clock(&self) -> Reading {
         self.time.read()
+    }
+
+    /// The claim with which this node becomes the owner of a session in the store.
+    pub(crate) fn store_claim(&self, client_id: &str, epoch: Epoch, is_clean: bool) -> store::Claim {
+        store::Claim { client_id: client_id.into(), epoch: epoch.0, node: (*self.node).into(), is_clean, held: None }
     }
 
     /// The retained messages that a filter can match. Other filters never match `$SYS` topics [MQTT-4.7.2-1].

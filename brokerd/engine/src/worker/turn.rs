@@ -9,6 +9,7 @@ use brokerd_base::router;
 use brokerd_base::router::{Matches, OnDelivered, Outbound, Outcome, PeerSet, PeerSlot, Ticket};
 use mqtt::{MessageId, Time};
 use platform::hash::HashMap;
+use tokio::sync::oneshot;
 use tokio::time::Instant;
 
 use crate::worker::parts::indexing::PendingSuback;
@@ -16,6 +17,7 @@ use crate::worker::sessions::table::SessionHandle;
 
 #[derive(Default)]
 pub(crate) struct Turn {
+    worker: u16,
     /// The time, read once per turn.
     pub(crate) now: Time,
     pub(crate) stopwatch: Stopwatch,
@@ -59,7 +61,7 @@ pub(crate) struct Turn {
     /// When to check again for clients that send without a pause.
     pub(crate) next_flood_check: Time,
     /// By ticket.
-    pub(crate) waiting: HashMap<u64, Waiting>,
+    waits: HashMap<u64, Wait>,
     last_token: u64,
 }
 
@@ -88,72 +90,36 @@ impl Stopwatch {
     }
 }
 
-/// What waits for confirmations by peers, workers or the store.
-pub(crate) enum Waiting {
-    /// A client's publication, until `remaining` receivers have confirmed it.
-    Routed {
-        session: SessionHandle,
-        token: u64,
-        remaining: u32,
-        worst: Outcome,
-        since: Instant,
-    },
-    /// A delayed message or will of this size, held until `remaining` receivers have confirmed it.
-    Detached {
-        id: MessageId,
-        size: usize,
-        remaining: u32,
-        worst: Outcome,
-    },
-    /// An operator's message. `result_tx` gets whether all receivers have confirmed it.
-    Operator {
-        result_tx: tokio::sync::oneshot::Sender<bool>,
-        remaining: u32,
-        worst: Outcome,
-    },
-    Suback {
-        session: SessionHandle,
-        suback: Box<PendingSuback>,
-    },
-    /// A session that has arrived from another node, until all peers know its routes.
-    Routes(tokio::sync::oneshot::Sender<Outcome>),
-    /// A message from the outbox, until `remaining` receivers have confirmed it. `ticket` waits for that.
-    Outbox {
-        id: MessageId,
-        ticket: Option<Ticket>,
-        remaining: u32,
-        worst: Outcome,
-    },
-    /// A message without a waiting publisher, such as that of a shared group on its way to another member. `done` waits with it.
-    Redispatched {
-        done: Option<Arc<OnDelivered>>,
-        remaining: u32,
-        worst: Outcome,
-    },
+struct Wait {
+    waiting: Waiting,
+    /// The number of confirmations that are missing, and the worst one so far.
+    remaining: u32,
+    worst: Outcome,
 }
 
-impl Waiting {
-    pub(crate) const fn redispatched(done: Option<Arc<OnDelivered>>, remaining: u32) -> Self {
-        Self::Redispatched { done, remaining, worst: Outcome::Done }
-    }
-
-    /// The number of confirmations that are missing, and the worst one so far. `None` if one is enough.
-    #[inline]
-    pub(crate) const fn progress(&mut self) -> Option<(&mut u32, &mut Outcome)> {
-        match self {
-            Self::Routed { remaining, worst, .. }
-            | Self::Detached { remaining, worst, .. }
-            | Self::Operator { remaining, worst, .. }
-            | Self::Outbox { remaining, worst, .. }
-            | Self::Redispatched { remaining, worst, .. } => Some((remaining, worst)),
-            Self::Suback { .. } | Self::Routes(_) => None,
-        }
-    }
+/// What waits for confirmations by peers, workers or the store.
+pub(crate) enum Waiting {
+    /// A client's publication.
+    Routed { session: SessionHandle, token: u64, since: Instant },
+    /// A delayed message or will of this size.
+    Detached { id: MessageId, size: usize },
+    /// An operator's message. The sender gets whether all receivers have confirmed it.
+    Operator(oneshot::Sender<bool>),
+    /// A SUBSCRIBE, until all peers know its routes.
+    Suback { session: SessionHandle, suback: Box<PendingSuback> },
+    /// A session that has arrived from another node, until all peers know its routes.
+    Routes(oneshot::Sender<Outcome>),
+    /// A message from the outbox. `ticket` waits with it.
+    Outbox { id: MessageId, ticket: Option<Ticket> },
+    /// A message without a waiting publisher, such as that of a shared group on its way to another member. The receipt
+    /// waits with it.
+    Redispatched(Option<Arc<OnDelivered>>),
 }
 
 impl Turn {
-    pub(crate) fn new(workers: usize) -> Self {
+    pub(crate) fn new(worker: u16, workers: usize) -> Self {
         Self {
+            worker,
             may_route: true,
             to_workers: (0..workers).map(|_| Vec::new()).collect(),
             receipts: (0..workers).map(|_| Vec::new()).collect(),
@@ -162,16 +128,32 @@ impl Turn {
         }
     }
 
-    pub(crate) fn add_waiter(&mut self, worker: u16, waiting: Waiting) -> Ticket {
+    /// Begins a wait for `count` confirmations.
+    pub(crate) fn add_waiter(&mut self, waiting: Waiting, count: u32) -> Ticket {
         self.last_token += 1;
-        self.waiting.insert(self.last_token, waiting);
-        Ticket { worker, token: self.last_token }
+        self.waits.insert(self.last_token, Wait { waiting, remaining: count, worst: Outcome::Done });
+        Ticket { worker: self.worker, token: self.last_token }
     }
 
     pub(crate) fn wait_for_more(&mut self, ticket: Ticket, count: u32) {
-        if let Some((remaining, _)) = self.waiting.get_mut(&ticket.token).and_then(Waiting::progress) {
-            *remaining = remaining.saturating_add(count);
+        if let Some(wait) = self.waits.get_mut(&ticket.token) {
+            wait.remaining = wait.remaining.saturating_add(count);
         }
+    }
+
+    /// Records a confirmation. The last one ends the wait, and returns it with its worst outcome.
+    #[inline]
+    pub(crate) fn confirm(&mut self, token: u64, outcome: Outcome) -> Option<(Waiting, Outcome)> {
+        let wait = self.waits.get_mut(&token)?;
+        (wait.remaining, wait.worst) = (wait.remaining.saturating_sub(1), outcome.max(wait.worst));
+        if wait.remaining > 0 {
+            return None;
+        }
+        self.waits.remove(&token).map(|wait| (wait.waiting, wait.worst))
+    }
+
+    pub(crate) fn waiting(&self) -> impl Iterator<Item = &Waiting> {
+        self.waits.values().map(|wait| &wait.waiting)
     }
 
     pub(crate) fn push_to_peer(&mut self, peer: PeerSlot, outbound: Outbound) {
@@ -180,7 +162,7 @@ impl Turn {
     }
 
     pub(crate) fn cancel_wait(&mut self, ticket: Ticket) -> Option<Waiting> {
-        self.waiting.remove(&ticket.token)
+        self.waits.remove(&ticket.token).map(|wait| wait.waiting)
     }
 }
 

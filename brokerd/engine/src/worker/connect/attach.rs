@@ -175,10 +175,8 @@ async fn claim_session(
     identity: &Identity,
     is_replicated: bool,
 ) -> ClaimOutcome {
-    let (shared, claim) = {
-        let shard = shard.borrow();
-        (shard.shared().clone(), Claim { needs_registrar: is_replicated, ..shard.new_claim(negotiated, identity) })
-    };
+    let shared = shard.borrow().shared().clone();
+    let claim = Claim { needs_registrar: is_replicated, ..shard.borrow().new_claim(negotiated, identity) };
     let (mut claiming, mut granted) = ActiveClaim::request(shard, claim.clone(), ClaimKind::Client).await;
     let mut new_sid = match &mut granted {
         Ok(grant) => prepare_session(shard, negotiated, claim, grant, &mut claiming).await,
@@ -200,11 +198,8 @@ async fn claim_session(
 
 /// Replicates the will to another node before CONNACK. Returns the epoch of that will, or 0.
 async fn replicate_will(shard: &Handle, negotiated: &Negotiated, identity: &Identity, epoch: Epoch) -> Epoch {
-    let (will, cluster) = {
-        let shard = shard.borrow();
-        (shard.will_to_replicate(negotiated, identity, epoch), shard.shared().cluster.clone())
-    };
-    let Some(will) = will else { return Epoch::default() };
+    let Some(will) = shard.borrow().will_to_replicate(negotiated, identity, epoch) else { return Epoch::default() };
+    let cluster = shard.borrow().shared().cluster.clone();
     cluster.entrust(will).await;
     epoch
 }
@@ -222,17 +217,14 @@ async fn prepare_session(
     grant: &mut Grant,
     claiming: &mut ActiveClaim,
 ) -> Result<Option<Sid>, StoreError> {
-    let (store, is_far_behind) = {
-        let shard = shard.borrow();
-        (shard.shared().store.clone(), shard.is_far_behind())
-    };
+    let store = shard.borrow().shared().store.clone();
     // The registrar names no other node if the session was here. But another node may have fetched it since.
     if claim.known != Epoch::default() && !claim.clean_start {
         grant.previous.get_or_insert_with(|| shard.borrow().shared().node.to_string());
     }
     match store {
         // Clients that need nothing from the store may still connect.
-        Some(_) if negotiated.session_expiry > 0 && is_far_behind => Err(StoreError::Full),
+        Some(_) if negotiated.session_expiry > 0 && shard.borrow().is_far_behind() => Err(StoreError::Full),
         Some(store) if store.caps().is_shared => {
             shared_store::prepare(shard, &store, negotiated, claim, grant, claiming).await
         }

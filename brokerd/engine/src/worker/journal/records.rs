@@ -94,11 +94,11 @@ pub(crate) fn received_ops(ops: &[Op]) -> Vec<Op> {
     ops.iter().filter(|op| matches!(op, Op::Received { .. })).cloned().collect()
 }
 
-pub(crate) fn decode_delivery(bytes: &[u8], clock: Reading) -> Option<Delivery> {
-    let entry = store::decode_entry(bytes).ok()?;
-    let Body::Inline(message) = &entry.body else { return None };
+pub(crate) fn decode_delivery(bytes: &[u8], clock: Reading) -> Result<Delivery, &'static str> {
+    let entry = store::decode_entry(bytes).map_err(|_| "a message is unreadable")?;
+    let Body::Inline(message) = &entry.body else { return Err("a message has no body") };
     let message = message.clone();
-    Some(to_delivery(store::Stored { seq: 0, entry, message }, clock))
+    Ok(to_delivery(Stored { seq: 0, entry, message }, clock))
 }
 
 pub(crate) fn encode_entry(entry: &store::Entry) -> Bytes {

@@ -51,6 +51,7 @@ pub(crate) enum Mail {
     Shutdown(oneshot::Sender<()>),
 }
 
+#[derive(Default)]
 pub(crate) struct Mailbox {
     mail: Mutex<Vec<Mail>>,
     bytes: AtomicUsize,
@@ -62,15 +63,7 @@ pub(crate) struct Mailbox {
 
 impl Mailbox {
     fn new(max_bytes: usize) -> Self {
-        let (unparker, lent_shard) = (Arc::default(), LentShard::default());
-        Self {
-            mail: Mutex::default(),
-            bytes: AtomicUsize::new(0),
-            max_bytes,
-            wake: Notify::new(),
-            unparker,
-            lent_shard,
-        }
+        Self { max_bytes, ..Self::default() }
     }
 
     pub(crate) fn post(&self, mail: Mail) {

@@ -68,12 +68,9 @@ impl Exclusives {
     /// Reports the result of a claim. Returns whether the client now has the filter.
     pub(crate) fn finish_claim(&self, key: &Arc<str>, granted: Option<Epoch>) -> bool {
         let mut table = self.0.lock();
-        let Some(row) = table.row(key).filter(|row| matches!(row.state, State::Claiming { .. })) else { return false };
-        let State::Claiming { lost_at, is_wanted: true } = row.state else {
-            table.remove(key);
-            return false;
-        };
-        let Some(epoch) = granted.filter(|epoch| *epoch > lost_at) else {
+        let Some(row) = table.row(key) else { return false };
+        let State::Claiming { lost_at, is_wanted } = row.state else { return false };
+        let Some(epoch) = granted.filter(|epoch| is_wanted && *epoch > lost_at) else {
             table.remove(key);
             return false;
         };

@@ -26,7 +26,7 @@ pub(crate) enum PostponedWork {
     Unsubscribe(UnsubscribeProgress),
     /// Subscriptions of an ended session in this slot.
     Unindex(u32, Ended),
-    /// A client that has used up its budget of rule steps for the turn. The index does not change.
+    /// A client that has used up its budget of rule steps for the turn, so its other packets wait. The index does not change.
     Deferred(SessionHandle),
 }
 
@@ -47,9 +47,8 @@ impl Indexing {
             })
     }
 
-    /// Makes the other packets of a client wait for the next turn.
-    pub(crate) fn defer(&mut self, session: SessionHandle) {
-        self.postponed.push_back(PostponedWork::Deferred(session));
+    pub(crate) fn postpone(&mut self, work: PostponedWork) {
+        self.postponed.push_back(work);
     }
 
     /// Reserves changes for this turn. Returns how many of the wanted ones may be made now.
@@ -58,16 +57,9 @@ impl Indexing {
         self.changes += count;
         count
     }
-
-    pub(crate) fn postpone_subscribe(&mut self, making: SubscribeProgress) {
-        self.postponed.push_back(PostponedWork::Subscribe(Box::new(making)));
-    }
-
-    pub(crate) fn postpone_unsubscribe(&mut self, ending: UnsubscribeProgress) {
-        self.postponed.push_back(PostponedWork::Unsubscribe(ending));
-    }
 }
 
+#[derive(Default)]
 pub(crate) struct PendingSuback {
     /// `None` if the broker subscribed the client automatically, so that there is no SUBACK.
     pub(crate) packet_id: Option<PacketId>,

@@ -9,12 +9,14 @@ use mqtt::{Message, MessageId};
 use platform::hash::HashMap;
 use tokio::sync::oneshot;
 
+use crate::worker::sessions::entry::Entry;
+
 #[derive(Default)]
 pub(crate) struct SentWills {
     clients: HashMap<MessageId, Arc<str>>,
     awaited: HashMap<Arc<str>, AwaitedWills>,
     /// Wills that another node may have sent. This node is querying its peers about them.
-    undecided: HashMap<Arc<str>, UndecidedWill>,
+    undecided: HashMap<Arc<str>, DueWill>,
 }
 
 #[derive(Default)]
@@ -25,15 +27,31 @@ struct AwaitedWills {
     waiters: Vec<Arc<oneshot::Sender<()>>>,
 }
 
-type UndecidedWill = (Identity, Epoch, Message);
+/// A will that has left its session, and is not published yet.
+pub(crate) struct DueWill {
+    pub(crate) client_id: Arc<str>,
+    pub(crate) identity: Identity,
+    /// The epoch of its connection.
+    pub(crate) epoch: Epoch,
+    pub(crate) message: Message,
+    /// Whether the store has its session.
+    pub(crate) is_stored: bool,
+}
+
+impl DueWill {
+    pub(crate) fn new(entry: &Entry, message: Message) -> Self {
+        let (client_id, identity) = (entry.session.client_id().clone(), entry.identity.clone());
+        Self { client_id, identity, epoch: entry.will_epoch, message, is_stored: entry.sid().is_some() }
+    }
+}
 
 impl SentWills {
-    pub(crate) fn add_undecided(&mut self, client_id: Arc<str>, will: UndecidedWill) {
-        self.undecided.insert(client_id, will);
+    pub(crate) fn add_undecided(&mut self, will: DueWill) {
+        self.undecided.insert(will.client_id.clone(), will);
     }
 
-    pub(crate) fn take_undecided(&mut self, client_id: &str) -> Option<(Arc<str>, UndecidedWill)> {
-        self.undecided.remove_entry(client_id)
+    pub(crate) fn take_undecided(&mut self, client_id: &str) -> Option<DueWill> {
+        self.undecided.remove(client_id)
     }
 
     pub(crate) fn record_sent(&mut self, id: MessageId, client_id: &str) {

@@ -55,6 +55,11 @@ impl Entry {
         self.is_departing || self.move_state != MoveState::Settled
     }
 
+    /// A session that ends with its connection, or has expired, is replaced instead of resumed.
+    pub(crate) fn is_replaced_at_connect(&self, now: Time) -> bool {
+        self.session.expiry() == 0 || (self.conn.is_none() && self.session.is_over(now))
+    }
+
     /// Whether the client seems to wait for each PUBACK before it publishes again. A delay would then limit its rate.
     pub(crate) const fn just_got_puback(&self, now: Time) -> bool {
         (now.0 as u8).wrapping_sub(self.confirmed_at) <= 1

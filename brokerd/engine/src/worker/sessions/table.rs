@@ -64,6 +64,15 @@ impl Sessions {
         self.by_id.find(client_id, is_its)
     }
 
+    pub(crate) fn find_entry(&self, client_id: &str) -> Option<(u32, &Entry)> {
+        let slot = self.find(client_id)?;
+        Some((slot, self.at(slot)?))
+    }
+
+    pub(crate) fn find_if(&self, client_id: &str, is_wanted: impl FnOnce(&Entry) -> bool) -> Option<u32> {
+        self.find(client_id).filter(|slot| self.at(*slot).is_some_and(is_wanted))
+    }
+
     pub(crate) fn find_by_sid(&self, sid: Sid) -> Option<u32> {
         self.by_sid.get(&sid).copied()
     }

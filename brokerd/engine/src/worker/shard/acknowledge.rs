@@ -61,8 +61,7 @@ impl Shard {
             let _ = tell.send(failure.is_none()); // the caller may have given up
         }
         while self.journal.open_receipts.pop_front_if(|(batch, _)| *batch <= number).is_some() {}
-        while self.journal.held_conns.front().is_some_and(|(batch, _)| *batch <= number) {
-            let held = self.journal.held_conns.pop_front().map(|(_, held)| held).unwrap_or_default();
+        while let Some((_, held)) = self.journal.held_conns.pop_front_if(|(batch, _)| *batch <= number) {
             for session in held {
                 self.release_or_close(session, number, failure);
             }
@@ -134,40 +133,32 @@ impl Shard {
 
     pub(super) fn settle_tickets(&mut self, tickets: impl IntoIterator<Item = (u64, Outcome)>) {
         for (token, outcome) in tickets {
-            let Some(waiting) = self.turn.waiting.get_mut(&token) else { continue };
-            if let Some((remaining, worst)) = waiting.progress() {
-                (*remaining, *worst) = (remaining.saturating_sub(1), outcome.max(*worst));
-                if *remaining > 0 {
-                    continue;
-                }
-            }
-            match self.turn.waiting.remove(&token) {
-                Some(Waiting::Routed { session, token, worst: Outcome::Full, .. }) => {
-                    self.refuse_unstored(session, Some(token), ReasonCode::QuotaExceeded);
-                }
-                Some(Waiting::Routed { session, token, worst: Outcome::FullThere, .. }) => {
-                    self.ack_peer_full(session, token);
-                }
-                Some(Waiting::Routed { session, token, since, .. }) => {
-                    self.counters.took(Span::Forward, since.elapsed());
-                    self.confirm_publish(session, token);
-                }
-                Some(Waiting::Detached { id, size, worst, .. }) => {
+            let Some((waiting, worst)) = self.turn.confirm(token, outcome) else { continue };
+            match waiting {
+                Waiting::Routed { session, token, since } => match worst {
+                    Outcome::Full => self.refuse_unstored(session, Some(token), ReasonCode::QuotaExceeded),
+                    Outcome::FullThere => self.ack_peer_full(session, token),
+                    _ => {
+                        self.counters.took(Span::Forward, since.elapsed());
+                        self.confirm_publish(session, token);
+                    }
+                },
+                Waiting::Detached { id, size } => {
                     self.count_unstored(u64::from(worst.is_refusal()));
                     self.finish_publish_once(id, size);
                 }
-                Some(Waiting::Suback { session, suback }) => self.send_suback(session, *suback),
-                Some(Waiting::Operator { result_tx, worst, .. }) => drop(result_tx.send(!worst.is_refusal())),
-                Some(Waiting::Outbox { id, ticket, worst, .. }) => {
+                Waiting::Suback { session, suback } => self.send_suback(session, *suback),
+                Waiting::Operator(result_tx) => drop(result_tx.send(!worst.is_refusal())),
+                Waiting::Outbox { id, ticket } => {
                     self.settle_row(id);
                     if let Some(ticket) = ticket {
                         self.settle_tickets([(ticket.token, worst)]);
                     }
                 }
-                Some(Waiting::Routes(known)) => drop(known.send(outcome)), // its CONNECT may have been abandoned
-                Some(Waiting::Redispatched { done: Some(done), worst, .. }) if worst.is_refusal() => done.fail(),
-                Some(Waiting::Redispatched { done: None, worst, .. }) if worst.is_refusal() => self.count_unstored(1),
-                Some(Waiting::Redispatched { .. }) | None => {}
+                Waiting::Routes(known) => drop(known.send(outcome)), // its CONNECT may have been abandoned
+                Waiting::Redispatched(Some(done)) if worst.is_refusal() => done.fail(),
+                Waiting::Redispatched(None) if worst.is_refusal() => self.count_unstored(1),
+                Waiting::Redispatched(_) => {}
             }
         }
     }
@@ -180,7 +171,7 @@ impl Shard {
         self.journal.has_failed = true;
         let held = std::mem::take(&mut self.journal.held_conns);
         let mut waiting: Vec<SessionHandle> = held.into_iter().flat_map(|(_, held)| held).collect();
-        waiting.extend(self.turn.waiting.values().filter_map(|one| match one {
+        waiting.extend(self.turn.waiting().filter_map(|one| match one {
             Waiting::Routed { session, .. } => Some(*session),
             _ => None,
         }));

@@ -22,7 +22,7 @@ use crate::worker::sessions::table::SessionHandle;
 use crate::worker::shard::Shard;
 use crate::worker::turn::Waiting;
 
-/// A session whose pages have all arrived.
+/// A session that is built from the pages of another node.
 pub(crate) struct FetchedSession {
     pub(crate) session: Session,
     pub(crate) identity: Identity,
@@ -32,6 +32,7 @@ pub(crate) struct FetchedSession {
     pub(crate) last_seq: u64,
     /// The messages that the session has received. `page_watermarks` also contains its gap markers.
     pub(crate) watermarks: Watermarks,
+    /// Its messages that no watermark covers, such as wills. They may still be on their way to this node.
     pub(crate) seen: DuplicateFilter,
     pub(crate) page_watermarks: Vec<MessageId>,
     pub(crate) unfetched: Option<Unfetched>,
@@ -86,7 +87,7 @@ impl Shard {
     /// `None` if they do already.
     pub(crate) fn when_routes_known(&mut self, version: u64) -> Option<oneshot::Receiver<Outcome>> {
         let (known_tx, known) = oneshot::channel();
-        let ticket = self.turn.add_waiter(self.worker, Waiting::Routes(known_tx));
+        let ticket = self.turn.add_waiter(Waiting::Routes(known_tx), 1);
         let is_known = self.shared.forward.when_live(version, ticket);
         if is_known {
             self.turn.cancel_wait(ticket);
@@ -127,8 +128,7 @@ impl Shard {
 
     /// Deletes an outdated session from the store. It still collects messages until the later session is live.
     pub(crate) fn unstore_outdated(&mut self, client_id: &str) {
-        let is_outdated = |slot: &u32| self.sessions.at(*slot).is_some_and(|entry| entry.is_departing);
-        let Some(slot) = self.sessions.find(client_id).filter(is_outdated) else { return };
+        let Some(slot) = self.sessions.find_if(client_id, |entry| entry.is_departing) else { return };
         self.unstore_session(slot);
         if let Some(entry) = self.sessions.at_mut(slot) {
             entry.session.keep(true); // its messages keep their numbers
@@ -165,7 +165,7 @@ impl Shard {
             if message.missing > 0 {
                 return (after, piece.len());
             }
-            let delivery = records::decode_delivery(piece, clock);
+            let delivery = records::decode_delivery(piece, clock).ok();
             piece.clear();
             after = message.seq;
             let is_there = self.sessions.get_mut(session).is_some();
@@ -250,8 +250,7 @@ impl Shard {
     /// Starts the duplicate filter, because late messages may arrive twice. `None` if the session has ended or moved.
     pub(crate) fn begin_late_fetch(&mut self, client_id: &str, after: u64) -> Option<(SessionHandle, Epoch)> {
         self.begin_turn();
-        let slot = self.sessions.find(client_id)?;
-        let entry = self.sessions.at(slot)?; // if it departs, its next node waits for these messages
+        let (slot, entry) = self.sessions.find_entry(client_id)?; // if it departs, its next node waits for these messages
         let found = (entry.handle(slot), entry.epoch);
         if self.arrivals.at(&self.sessions, slot).is_none() {
             self.begin_arrival(slot, after, false);

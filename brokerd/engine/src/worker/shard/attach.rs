@@ -5,7 +5,7 @@ use std::sync::Arc;
 use brokerd_access::auth::{Identity, LoginStatus};
 use brokerd_base::metrics::Metric;
 use brokerd_base::overload::Step;
-use brokerd_base::registry::{Claim, Epoch};
+use brokerd_base::registry::{Claim, Epoch, Owned};
 use brokerd_base::time::wall_millis;
 use mqtt::session::{Closing, Negotiated};
 use mqtt::{ReasonCode, codec};
@@ -15,7 +15,7 @@ use crate::listener;
 use crate::listener::Connected;
 use crate::transport::Transport;
 use crate::worker::parts::client_log::{ClientInfo, FOREIGN_SESSION};
-use crate::worker::parts::takeover::claims::holder_of;
+use crate::worker::parts::takeover::claims::{holder_of, plain_claim};
 use crate::worker::sessions::connection::Conn;
 use crate::worker::sessions::history::History;
 use crate::worker::shard::Shard;
@@ -165,8 +165,7 @@ impl Shard {
     /// `is_elsewhere`, the claim stays, because it shows the next node that a session exists.
     pub(crate) fn return_claim(&mut self, client_id: &Arc<str>, epoch: Epoch, is_elsewhere: bool) {
         let is_store_shared = self.journal.moves.is_store_shared;
-        let slot = self.sessions.find(client_id);
-        match slot.and_then(|slot| self.sessions.at_mut(slot)) {
+        match self.sessions.by_id_mut(client_id) {
             Some(entry) if entry.is_departing && !is_store_shared => {} // another node may be fetching it with a lower epoch
             Some(entry) => entry.epoch = entry.epoch.max(epoch),
             None if !is_store_shared && (is_elsewhere || self.takeovers.has_earlier(client_id, epoch)) => {}
@@ -186,16 +185,8 @@ impl Shard {
     }
 
     pub(crate) fn new_claim(&self, negotiated: &Negotiated, identity: &Identity) -> Claim {
-        let slot = self.sessions.find(&negotiated.client_id);
-        let known = slot.and_then(|slot| self.sessions.at(slot)).map(|entry| entry.epoch);
-        Claim {
-            client_id: negotiated.client_id.clone(),
-            holder: holder_of(&identity.principal),
-            needs_registrar: false,
-            is_orphan: false,
-            clean_start: negotiated.clean_start,
-            session_expiry: negotiated.session_expiry,
-            known: known.unwrap_or_default(),
-        }
+        let epoch = self.sessions.by_id(&negotiated.client_id).map(|entry| entry.epoch).unwrap_or_default();
+        let owned = Owned { client_id: negotiated.client_id.clone(), epoch, holder: holder_of(&identity.principal) };
+        Claim { clean_start: negotiated.clean_start, ..plain_claim(owned, negotiated.session_expiry) }
     }
 }

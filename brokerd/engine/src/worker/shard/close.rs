@@ -6,6 +6,7 @@ use mqtt::session::{Closing, Due, Granted};
 use mqtt::{ReasonCode, Version, codec};
 
 use crate::worker::parts::client_log::refusal::Refusal;
+use crate::worker::parts::sent_wills::DueWill;
 use crate::worker::sessions::entry::Entry;
 use crate::worker::shard::Shard;
 
@@ -21,21 +22,15 @@ impl Shard {
         let Some(entry) = self.sessions.at_mut(slot) else {
             return;
         };
-        if entry.conn.is_none() {
-            return;
-        }
-        let mut is_unanswered = false;
-        if let Some(conn) = &mut entry.conn {
-            conn.drop_held_output();
-            is_unanswered = conn.lacks_connack();
-        }
-        let version = entry.session.version();
+        let Some(conn) = &mut entry.conn else { return };
+        conn.drop_held_output();
+        let gets_disconnect = entry.session.version() == Version::V5 && !conn.lacks_connack();
         let said = match closing {
             Closing::Violation(violation) => Some(Refusal::from(violation)),
             Closing::Server(reason) => Some(Refusal::from(reason)),
             Closing::Normal | Closing::WithWill | Closing::Redirected | Closing::Lost => None,
         };
-        if let Some(Refusal { reason, text, .. }) = said.filter(|_| version == Version::V5 && !is_unanswered) {
+        if let Some(Refusal { reason, text, .. }) = said.filter(|_| gets_disconnect) {
             self.counters.inc(Metric::DisconnectSent);
             self.counters.inc(Metric::PacketsSent);
             self.step(slot, |session, _, _, out| {
@@ -80,9 +75,9 @@ impl Shard {
         entry.history.record_disconnect(wall_millis(), &conn.connected, keep_alive);
         self.intake.rate_limits.forget(entry.handle(slot));
         self.intake.greedy_count -= usize::from(conn.is_greedy);
-        let (client_id, identity) = (entry.session.client_id().clone(), entry.identity.clone());
-        let (had_will, epoch, is_stored) = (entry.session.will().is_some(), entry.will_epoch, entry.sid().is_some());
-        let will = entry.session.detach(closing, now);
+        let (client_id, epoch) = (entry.session.client_id().clone(), entry.will_epoch);
+        let had_will = entry.session.will().is_some();
+        let will = entry.session.detach(closing, now).map(|message| DueWill::new(entry, message));
         let will_is_deleted = had_will && will.is_none() && entry.session.will().is_none();
         let (is_over, has_own_queue) = (entry.session.expiry() == 0, entry.queue_tag() != 0);
         self.counters.inc(Metric::ClientDisconnected);
@@ -100,10 +95,8 @@ impl Shard {
         self.publish_disconnected(slot, event, closing);
         match will {
             // The new owner of the session waits for this will.
-            Some(will) if closing == Closing::Server(ReasonCode::SessionTakenOver) => {
-                self.send_will(&client_id, &identity, epoch, will, is_stored);
-            }
-            Some(will) => self.send_own_will(&client_id, &identity, epoch, will, is_stored),
+            Some(will) if closing == Closing::Server(ReasonCode::SessionTakenOver) => self.send_will(will),
+            Some(will) => self.send_own_will(will),
             None if will_is_deleted => self.withdraw_will(&client_id, epoch),
             None => self.replicate_will(slot),
         }
@@ -132,11 +125,10 @@ impl Shard {
         let Some(entry) = self.sessions.at_mut(slot) else {
             return;
         };
-        let will = entry.session.take_will(self.turn.now);
-        let (client_id, identity) = (entry.session.client_id().clone(), entry.identity.clone());
+        let will = entry.session.take_will(self.turn.now).map(|message| DueWill::new(entry, message));
+        let (client_id, epoch) = (entry.session.client_id().clone(), entry.epoch);
         let of_others: Vec<Granted> = entry.session.subscriptions_of_others().cloned().collect();
         let gone = entry.session.end_subscriptions();
-        let (epoch, will_epoch, is_stored) = (entry.epoch, entry.will_epoch, entry.sid().is_some());
         self.backpressure.forget(entry.handle(slot));
         if entry.is_departing {
             self.takeovers.end_departure(&client_id);
@@ -149,7 +141,7 @@ impl Shard {
         self.counters.inc(why);
         self.reassign(slot, left);
         if let Some(will) = will {
-            self.send_own_will(&client_id, &identity, will_epoch, will, is_stored);
+            self.send_own_will(will);
         }
         if !self.wills.record_end(&client_id, epoch) {
             self.shared.cluster.release(&client_id, epoch);
@@ -172,13 +164,12 @@ impl Shard {
             Due::KeepAlive => self.close(slot, Closing::Server(ReasonCode::KeepAliveTimeout)),
             Due::Unauthenticated => self.close(slot, Closing::Server(ReasonCode::NotAuthorized)),
             Due::Will(message) => {
-                let (client_id, identity) = (entry.session.client_id().clone(), entry.identity.clone());
-                let (epoch, is_stored) = (entry.will_epoch, entry.sid().is_some());
+                let will = DueWill::new(entry, message);
                 // Its client was never connected to this node.
                 let is_adopted =
-                    is_stored && self.turn.service.is_replicated() && entry.history.last_connection().is_none();
+                    will.is_stored && self.turn.service.is_replicated() && entry.history.last_connection().is_none();
                 self.counters.add(Metric::WillsSent, is_adopted.into());
-                self.send_own_will(&client_id, &identity, epoch, message, is_stored);
+                self.send_own_will(will);
                 self.save_session(slot);
             }
             Due::Expired => self.end_session(slot, Metric::SessionTerminated),

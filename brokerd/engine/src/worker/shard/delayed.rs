@@ -8,7 +8,6 @@ use std::time::Duration;
 use brokerd_access::auth::Identity;
 use brokerd_base::metrics::Metric;
 use brokerd_base::registry::{Service, delayed_id, is_delayed, is_sent_once, is_will};
-use brokerd_base::router::Outcome;
 use brokerd_base::time::wall_millis;
 use mqtt::{Message, MessageId, Qos, ReasonCode, Time};
 use store::Op;
@@ -104,10 +103,8 @@ impl Shard {
         // If the will's client connects to another node, that node waits until the will is delivered.
         let is_awaited = self.shared.store.is_some() || (is_will && !self.shared.cluster.is_alone());
         let is_awaited = is_awaited && !self.is_stopping;
-        let ticket = |shard: &mut Self, remaining| {
-            let waiting = Waiting::Detached { id, size, remaining, worst: Outcome::Done };
-            is_awaited.then(|| shard.turn.add_waiter(shard.worker, waiting))
-        };
+        let waiting = Waiting::Detached { id, size };
+        let ticket = |shard: &mut Self, count| is_awaited.then(|| shard.turn.add_waiter(waiting, count));
         let routed = self.publish_detached(client_id, identity, message, ticket);
         // If all receivers are local, the QoS 2 transaction reaches the store before this worker's next changes. So the
         // stored copy can be removed now.

@@ -183,7 +183,7 @@ impl Shard {
     /// Sends as much of a page of retained messages as fits. The rest stays in the store. One message is always sent,
     /// because the queue may be shorter than a page.
     fn replay_page(&mut self, slot: u32) -> ReplayProgress {
-        let Some(entry) = self.sessions.at(slot) else {
+        let Some(entry) = self.sessions.at_mut(slot) else {
             return ReplayProgress::Done;
         };
         let Some((serial, replay)) = entry.replays.first() else {
@@ -191,16 +191,12 @@ impl Shard {
         };
         // The subscription may have been replaced or revoked since the replay began.
         let Some(granted) = entry.session.subscription(serial).cloned() else {
-            self.forget_replay(slot, serial);
+            entry.replays.remove(serial);
             return ReplayProgress::More;
         };
         let (now, needs_receipts) = (self.turn.now, entry.is_bridge() && granted.id != 0);
-        let page = self.shared.retained_for(granted.plain()).matching(
-            granted.plain(),
-            replay.after.as_deref(),
-            replay.page_size,
-            now,
-        );
+        let filter = granted.plain();
+        let page = self.shared.retained_for(filter).matching(filter, replay.after.as_deref(), replay.page_size, now);
         let (mut after, mut sent, count) = (page.next, 0, page.messages.len());
         let is_sparse = after.is_some() && count < replay.page_size;
         for message in page.messages {
@@ -224,16 +220,10 @@ impl Shard {
                 (Some(after), Some(replay)) => {
                     (replay.after, replay.page_size) = (Some(after), if is_cut { sent } else { REPLAY_PAGE_SIZE });
                 }
-                _ => self.forget_replay(slot, serial),
+                _ => entry.replays.remove(serial),
             }
         }
         if is_sparse { ReplayProgress::Sparse } else { ReplayProgress::More }
-    }
-
-    fn forget_replay(&mut self, slot: u32, serial: u32) {
-        if let Some(entry) = self.sessions.at_mut(slot) {
-            entry.replays.remove(serial);
-        }
     }
 
     pub(super) fn begin_arrival(&mut self, slot: u32, after: u64, is_collecting: bool) {

@@ -16,7 +16,7 @@ use crate::worker::journal::records;
 use crate::worker::mailbox::command::{Command, Task};
 use crate::worker::parts::takeover::TransferResult;
 use crate::worker::parts::takeover::arrivals::gap_marker;
-use crate::worker::parts::takeover::claims::holder_of;
+use crate::worker::parts::takeover::claims::{plain_claim, to_owned_id};
 use crate::worker::sessions::entry::{Entry, MoveState};
 use crate::worker::sessions::table::SessionHandle;
 use crate::worker::shard::Shard;
@@ -61,8 +61,7 @@ impl Shard {
         self.decide_will(client_id, !is_late);
         // With replicas, a client gets its stored session only from this node. So it has sent no newer messages yet.
         let may_stay = self.turn.service.is_replicated() && !loss.is_clean;
-        let is_stored = |slot| self.sessions.at(slot).is_some_and(|it| it.sid().is_some());
-        if is_late && let Some(slot) = self.sessions.find(client_id).filter(|slot| !(may_stay && is_stored(*slot))) {
+        if is_late && let Some(slot) = self.sessions.find_if(client_id, |entry| !(may_stay && entry.sid().is_some())) {
             self.delete_will(slot);
         }
         self.release_session(client_id, loss, &done);
@@ -80,8 +79,8 @@ impl Shard {
 
     fn release_session(&mut self, client_id: &str, loss: Loss, done: &Arc<oneshot::Sender<()>>) {
         self.takeovers.record_loss(client_id, loss);
-        let Some(slot) = self.sessions.find(client_id) else { return };
-        let Some(entry) = self.sessions.at(slot).filter(|entry| entry.epoch < loss.epoch) else { return };
+        let found = self.sessions.find_entry(client_id).filter(|(_, entry)| entry.epoch < loss.epoch);
+        let Some((slot, entry)) = found else { return };
         if entry.move_state == MoveState::Incomplete {
             return; // its move is aborted
         }
@@ -188,12 +187,8 @@ impl Shard {
     /// Keeps a session that was about to leave, unless it was live elsewhere and has ended there. Returns whether there
     /// was one.
     pub(crate) fn keep_departing_session(&mut self, client_id: &str, outcome: TransferResult) -> bool {
-        let is_told = self.takeovers.is_confirmed(client_id);
-        let Some(slot) = self.sessions.find(client_id).filter(|_| !is_told || outcome == TransferResult::NoResponse)
-        else {
-            return false;
-        };
-        self.cancel_departure(slot)
+        let may_keep = !self.takeovers.is_confirmed(client_id) || outcome == TransferResult::NoResponse;
+        may_keep && self.sessions.find(client_id).is_some_and(|slot| self.cancel_departure(slot))
     }
 
     /// Ends the departure of a session. Returns whether there was one.
@@ -229,8 +224,7 @@ impl Shard {
 
     /// Deletes the outdated copy of a session that continued on another node and has ended.
     pub(crate) fn drop_departing(&mut self, client_id: &str) {
-        let Some(slot) = self.sessions.find(client_id) else { return };
-        if self.sessions.at(slot).is_some_and(|entry| entry.is_departing) {
+        if let Some(slot) = self.sessions.find_if(client_id, |entry| entry.is_departing) {
             self.drop_moved(slot);
         }
     }
@@ -241,8 +235,7 @@ impl Shard {
         if is_store_shared && self.takeovers.has_earlier(client_id, epoch) {
             return false; // an earlier CONNECT is about to give up
         }
-        let Some(slot) = self.sessions.find(client_id) else { return true };
-        let Some(entry) = self.sessions.at(slot) else { return true };
+        let Some((slot, entry)) = self.sessions.find_entry(client_id) else { return true };
         if !is_store_shared && self.arrivals.at(&self.sessions, slot).is_some_and(|arrival| arrival.is_collecting()) {
             return false; // it has just arrived, and still collects messages from its previous owner
         }
@@ -277,10 +270,9 @@ impl Shard {
         } else if fetch.is_head && !self.takeovers.may_begin(fetch) {
             return Err(Fetched::NotHere);
         }
-        let slot = self.sessions.find(&fetch.client_id).ok_or(Fetched::NotHere)?;
-        let entry = self.sessions.at(slot).filter(|entry| entry.epoch < fetch.epoch);
-        let (session, is_connected) =
-            entry.map(|entry| (entry.handle(slot), entry.conn.is_some())).ok_or(Fetched::NotHere)?;
+        let found = self.sessions.find_entry(&fetch.client_id).filter(|(_, entry)| entry.epoch < fetch.epoch);
+        let (slot, entry) = found.ok_or(Fetched::NotHere)?;
+        let (session, is_connected) = (entry.handle(slot), entry.conn.is_some());
         // The request may continue a transfer from a failed node. If none has begun here, this session is outdated.
         let has_begun = self.takeovers.has_begun(&fetch.client_id, fetch.epoch);
         if !(fetch.is_head || fetch.is_drained || has_begun) {
@@ -382,13 +374,9 @@ impl Shard {
     pub(crate) fn claim_for_departing(&mut self, session: SessionHandle) -> Option<Claim> {
         let entry = self.sessions.get_mut(session).filter(|entry| entry.is_departing)?;
         Some(Claim {
-            client_id: entry.session.client_id().clone(),
-            holder: holder_of(&entry.identity.principal),
             needs_registrar: true,
             is_orphan: true,
-            clean_start: false,
-            session_expiry: entry.session.expiry(),
-            known: entry.epoch,
+            ..plain_claim(to_owned_id(entry), entry.session.expiry())
         })
     }
 
@@ -427,11 +415,12 @@ impl Shard {
     /// Handles the sessions that are still here after their offer. This node takes them back if no other node has them.
     pub(crate) fn finish_offer(&mut self, sessions: Vec<(Owned, Moved)>) {
         for (Owned { client_id, epoch, .. }, moved) in sessions {
-            let Some(slot) = self.sessions.find(&client_id) else { continue };
-            let entry = self.sessions.at(slot).filter(|entry| entry.epoch == epoch && entry.conn.is_none());
-            match (entry.map(|entry| entry.handle(slot)), moved) {
-                (Some(_), Moved::Yes) => self.drop_moved(slot), // the request to delete it was lost
-                (Some(session), Moved::Unknown) => {
+            let is_unchanged = |(_, entry): &(u32, &Entry)| entry.epoch == epoch && entry.conn.is_none();
+            let Some((slot, entry)) = self.sessions.find_entry(&client_id).filter(is_unchanged) else { continue };
+            let session = entry.handle(slot);
+            match moved {
+                Moved::Yes => self.drop_moved(slot), // the request to delete it was lost
+                Moved::Unknown => {
                     self.depart(slot);
                     self.queue_unclaimed(session);
                 }
@@ -453,12 +442,10 @@ impl Shard {
 
     pub(crate) fn delete_moved(&mut self, client_id: &str, epoch: Epoch) -> Deletion {
         self.begin_turn();
-        let Some(slot) = self.sessions.find(client_id) else { return Deletion::Deleted };
-        match self.sessions.at(slot) {
-            Some(entry) if entry.is_departing && entry.epoch < epoch => self.drop_moved(slot),
-            // A clean session has replaced it.
-            Some(entry) if entry.sid().is_none() => {}
-            _ => return Deletion::Refused,
+        match self.sessions.find_entry(client_id) {
+            Some((slot, entry)) if entry.is_departing && entry.epoch < epoch => self.drop_moved(slot),
+            Some((_, entry)) if entry.sid().is_some() => return Deletion::Refused,
+            _ => {} // it is gone, or a clean session has replaced it
         }
         Deletion::Deleted
     }

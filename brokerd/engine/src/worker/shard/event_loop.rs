@@ -11,6 +11,7 @@ use crate::transport::Sockets;
 use crate::worker::mailbox::Mail;
 use crate::worker::mailbox::command::Command;
 use crate::worker::parts::indexing::{MAX_CHANGES_PER_CLIENT, MAX_CHANGES_PER_TURN, PostponedWork};
+use crate::worker::parts::sent_wills::DueWill;
 use crate::worker::sessions::entry::NEVER;
 use crate::worker::shard::Shard;
 
@@ -119,12 +120,8 @@ impl Shard {
         let now = self.turn.now;
         for _ in 0..MAX_CHANGES_PER_TURN {
             let Some((at, session)) = self.timers.pop_due(now) else { break };
-            let Some(entry) = self.sessions.get_mut(session) else {
-                continue;
-            };
-            if entry.timer_at != at {
-                continue; // superseded by an earlier timer
-            }
+            // An earlier timer may have superseded this one.
+            let Some(entry) = self.sessions.get_mut(session).filter(|entry| entry.timer_at == at) else { continue };
             entry.timer_at = NEVER;
             self.handle_timeout(session.slot);
             self.arm_timer(session.slot);
@@ -171,7 +168,8 @@ impl Shard {
         let places = self.sessions.slot_count() as usize;
         if places > MIN_SHRINK_SLOTS && self.sessions.len() < places / 8 {
             self.sessions.shrink_to_fit();
-            self.shrink_timers();
+            self.drop_stale_timers();
+            self.timers.shrink_to_fit();
         }
     }
 
@@ -315,11 +313,9 @@ impl Shard {
         if entry.sid().is_some() || entry.is_departing {
             return; // the session and its will return with the node, or belong to another node
         }
-        let will = entry.session.take_will(self.turn.now);
-        let (client_id, identity) = (entry.session.client_id().clone(), entry.identity.clone());
-        let epoch = entry.will_epoch;
-        if let Some(will) = will {
-            self.send_will(&client_id, &identity, epoch, will, false);
+        if let Some(message) = entry.session.take_will(self.turn.now) {
+            let will = DueWill::new(entry, message);
+            self.send_will(will);
         }
     }
 

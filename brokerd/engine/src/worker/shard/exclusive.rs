@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use brokerd_access::auth::Verdict;
 use brokerd_base::metrics::Metric;
-use brokerd_base::registry::{Claim, Epoch, Holder, Service, exclusive_key};
+use brokerd_base::registry::{Claim, Epoch, Holder, Owned, Service, exclusive_key};
 use mqtt::session::{Granted, Requested};
 use mqtt::{PacketId, ReasonCode};
 use platform::hash::HashSet;
@@ -14,6 +14,7 @@ use tokio::time::Instant;
 
 use crate::worker::mailbox::command::Command;
 use crate::worker::parts::exclusives::Reservation;
+use crate::worker::parts::takeover::claims::plain_claim;
 use crate::worker::sessions::table::SessionHandle;
 use crate::worker::shard::Shard;
 
@@ -194,15 +195,8 @@ impl Shard {
 }
 
 fn exclusive_claim(key: &Arc<str>, client_id: &str) -> Claim {
-    Claim {
-        client_id: key.clone(),
-        holder: Holder::of(client_id),
-        needs_registrar: true,
-        is_orphan: false,
-        clean_start: false,
-        session_expiry: 0,
-        known: Epoch(0),
-    }
+    let owned = Owned { client_id: key.clone(), epoch: Epoch(0), holder: Holder::of(client_id) };
+    Claim { needs_registrar: true, ..plain_claim(owned, 0) }
 }
 
 /// Refuses a subscription. If it replaces an earlier one, the session keeps that.

@@ -118,9 +118,7 @@ impl Shard {
             if self.tracer.is_on() {
                 self.tracer.refilled_output(&self.sessions, slot);
             }
-            let is_filled =
-                self.sessions.at(slot).is_some_and(|entry| entry.conn.as_ref().is_some_and(|conn| !conn.is_drained()));
-            if !is_filled {
+            if self.sessions.conn(slot).is_none_or(Conn::is_drained) {
                 return;
             }
         }
@@ -135,11 +133,9 @@ impl Shard {
         for session in promised.drain(..) {
             let Some(entry) = self.sessions.get_mut(session) else { continue };
             let depends = was_dirty || entry.sid().is_some();
-            let from = entry.conn.as_mut().and_then(Conn::take_new_barrier);
-            if let (Some(from), Some(batch)) = (from, pending.filter(|_| depends)) {
-                if let Some(conn) = &mut entry.conn {
-                    conn.bind_barrier(batch, from);
-                }
+            let Some(conn) = &mut entry.conn else { continue };
+            if let (Some(from), Some(batch)) = (conn.take_new_barrier(), pending.filter(|_| depends)) {
+                conn.bind_barrier(batch, from);
                 self.journal.hold_output(batch, session);
                 is_held = true;
             }

@@ -71,11 +71,8 @@ impl Shard {
         self.choose_remaining_members(message.topic(), key, self.turn.down, chosen);
         for GroupTarget { group, target } in &chosen[first..] {
             if let Target::There(peer) = *target {
-                self.queue_for_peer_member(
-                    peer,
-                    message,
-                    GroupDelivery { group: group.clone(), key, hops: 0, floor: 0 },
-                );
+                let for_group = GroupDelivery { group: group.clone(), key, hops: 0, floor: 0 };
+                self.queue_for_peer_member(peer, message, for_group);
             }
         }
     }
@@ -157,13 +154,8 @@ impl Shard {
             Some(span) => self.deliver_in_span(span, message, 1, give),
         }
         if let Some(before) = before {
-            self.tracer.delivered_to_member(
-                &self.sessions,
-                member.session,
-                (&before, &self.out.tally),
-                message,
-                &for_group.group,
-            );
+            let step = (&before, &self.out.tally);
+            self.tracer.delivered_to_member(&self.sessions, member.session, step, message, &for_group.group);
         }
     }
 
@@ -230,8 +222,8 @@ impl Shard {
                 self.shared.mailboxes.deliver(member.worker, vec![delivery], done.cloned());
             }
             Target::There(peer) => {
-                let waiting = Waiting::redispatched(done.cloned(), 1);
-                let ticket = (message.qos != Qos::AtMostOnce).then(|| self.turn.add_waiter(self.worker, waiting));
+                let waiting = Waiting::Redispatched(done.cloned());
+                let ticket = (message.qos != Qos::AtMostOnce).then(|| self.turn.add_waiter(waiting, 1));
                 let GroupDelivery { group, key, hops, floor } = for_group;
                 let share = Share { serve: vec![group], key, hops, floor, only_groups: true, ..Share::default() };
                 let outbound =

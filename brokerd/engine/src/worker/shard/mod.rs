@@ -131,7 +131,7 @@ impl Shard {
             sessions: Sessions::default(),
             offline: OfflineCount::new(shared.offline.clone()),
             timers: Timers::default(),
-            turn: Turn::new(workers),
+            turn: Turn::new(worker, workers),
             wakeup: Wakeup::default(),
             journal: Journal::new(is_store_shared, shared.transactions.clone()),
             out: Outputs::default(),
@@ -246,11 +246,6 @@ impl Shard {
         if self.timers.len() >= 2 * self.sessions.len() + MAX_STALE_TIMERS {
             self.drop_stale_timers();
         }
-    }
-
-    fn shrink_timers(&mut self) {
-        self.drop_stale_timers();
-        self.timers.shrink_to_fit();
     }
 
     fn drop_stale_timers(&mut self) {

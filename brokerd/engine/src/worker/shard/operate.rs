@@ -6,7 +6,6 @@ use std::sync::Arc;
 use brokerd_access::auth::DecisionCache;
 use brokerd_base::metrics::Metric;
 use brokerd_base::retain::Content;
-use brokerd_base::router::Outcome;
 use brokerd_base::trace::sampler::{Samples, TooManyWatches};
 use mqtt::packet::{Subscription, SubscriptionOptions};
 use mqtt::session::{Closing, Delivery, Granted, Session};
@@ -94,14 +93,13 @@ impl Shard {
             return (0, from);
         }
         self.begin_turn();
-        let (mut slots, mut looked, mut next) = (Vec::new(), 0, 0);
-        for at in from..self.sessions.slot_count() {
+        let (mut slots, mut next) = (Vec::new(), 0);
+        for (looked, at) in (from..self.sessions.slot_count()).enumerate() {
             if slots.len() == at_most || looked == SCAN_LIMIT {
                 next = at;
                 break;
             }
-            looked += 1;
-            if self.sessions.at(at).is_some_and(|entry| entry.conn.is_some()) {
+            if self.sessions.conn(at).is_some() {
                 slots.push(at);
             }
         }
@@ -172,8 +170,7 @@ impl Shard {
         }
         let (result_tx, stored) = oneshot::channel();
         if self.shared.store.is_some() {
-            let ticket =
-                self.turn.add_waiter(self.worker, Waiting::Operator { result_tx, remaining: 1, worst: Outcome::Done });
+            let ticket = self.turn.add_waiter(Waiting::Operator(result_tx), 1);
             self.confirm_with_batch(Some(ticket));
         } else {
             let _ = result_tx.send(true); // the receiver is right here
@@ -250,10 +247,9 @@ impl Shard {
         decisions: Option<DecisionCache>,
     ) -> Result<(), &'static str> {
         self.begin_turn();
-        let shared = self.shared.clone();
         let Some(entry) = self.sessions.at_mut(slot) else { return Err("the session has ended") };
         let asked = Subscription { filter, options: SubscriptionOptions { qos, ..SubscriptionOptions::default() } };
-        let requested = entry.session.request(std::iter::once(asked), &shared.settings.session);
+        let requested = entry.session.request(std::iter::once(asked), &self.shared.settings.session);
         if decisions.is_none() {
             entry.session.set_on_hold(true);
             let (epoch, serials) =
@@ -266,12 +262,8 @@ impl Shard {
         self.authorizer.set_operator_answers(decisions);
         self.subscribe(slot, None, requested);
         self.authorizer.set_operator_answers(None);
-        let is_there = self.find_subscription(slot, filter).is_some();
-        if is_there {
-            Ok(())
-        } else {
-            Err("the client may not subscribe to this filter, or has too many subscriptions")
-        }
+        let refusal = "the client may not subscribe to this filter, or has too many subscriptions";
+        self.find_subscription(slot, filter).map(drop).ok_or(refusal)
     }
 
     pub(crate) fn unsubscribe_for_operator(&mut self, slot: u32, filter: &str) -> bool {

@@ -166,21 +166,12 @@ impl Shard {
             }
             Receivers::Group(for_group) => {
                 let done = self.on_delivered(move |outcome| Command::SettleGroupRow(id, outcome));
-                self.choose_other_member(
-                    &message,
-                    &GroupDelivery { floor: self.outbox.floor(), ..for_group },
-                    Some(&done),
-                );
+                let for_group = GroupDelivery { floor: self.outbox.floor(), ..for_group };
+                self.choose_other_member(&message, &for_group, Some(&done));
             }
             Receivers::All { retained_at, from, publisher, ticket } => {
                 let from = from.filter(|from| self.sessions.get(*from).is_some()).map(|from| from.slot);
-                let wait = |shard: &mut Self, remaining| {
-                    Some(
-                        shard
-                            .turn
-                            .add_waiter(shard.worker, Waiting::Outbox { id, ticket, remaining, worst: Outcome::Done }),
-                    )
-                };
+                let wait = |shard: &mut Self, count| Some(shard.turn.add_waiter(Waiting::Outbox { id, ticket }, count));
                 let routed = self.route_now(&message, message.topic(), retained_at, from, publisher, wait);
                 if batch.is_some() {
                     self.advance_watermark(id);
@@ -210,12 +201,8 @@ impl Shard {
     /// Records that a group has received a message. The commit of the delivery contains the receipt.
     pub(super) fn record_group_receipt(&mut self, message: &SharedMessage, for_group: &GroupDelivery) {
         if message.qos == Qos::ExactlyOnce && is_from_outbox(message.id) {
-            self.outbox_receipts.add_receipt(
-                message.id,
-                group_hash(&for_group.group),
-                for_group.floor,
-                &mut self.journal.ops,
-            );
+            let group = group_hash(&for_group.group);
+            self.outbox_receipts.add_receipt(message.id, group, for_group.floor, &mut self.journal.ops);
             self.flush_soon();
         }
     }

@@ -16,6 +16,7 @@ use crate::worker::parts::authorizer::pending::{
     MAX_PENDING_PER_TURN, NextStep, PendingKind, PendingPublish, QueueKey,
 };
 use crate::worker::parts::delayed::DelayedMessage;
+use crate::worker::parts::sent_wills::DueWill;
 use crate::worker::sessions::connection::Conn;
 use crate::worker::settings::rewrite::ClientNames;
 use crate::worker::shard::Shard;
@@ -82,18 +83,12 @@ impl Shard {
         match kind {
             PendingKind::Delayed { number } if is_allowed => {
                 let client_id = client_id.clone();
-                return self.delayed.put_back(DelayedMessage {
-                    due: since,
-                    number,
-                    message,
-                    client_id,
-                    identity,
-                    is_allowed,
-                });
+                let held = DelayedMessage { due: since, number, message, client_id, identity, is_allowed };
+                return self.delayed.put_back(held);
             }
             PendingKind::Delayed { .. } => self.delayed.release(message.heap_size()),
             PendingKind::Will { epoch, is_stored, .. } if is_allowed => {
-                self.publish_will(client_id, &identity, epoch, message, is_stored)
+                self.publish_will(DueWill { client_id: client_id.clone(), identity, epoch, message, is_stored });
             }
             PendingKind::Will { epoch, .. } => self.withdraw_will(client_id, epoch),
             PendingKind::Unread if is_allowed => {

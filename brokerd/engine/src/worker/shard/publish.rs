@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use brokerd_access::auth::{Action, Identity, Principal, Verdict};
 use brokerd_base::metrics::Metric;
-use brokerd_base::router::Outcome;
+use brokerd_base::router::Ticket;
 use mqtt::message::SharedMessage;
 use mqtt::session::Closing;
 use mqtt::{Message, MessageId, Qos, ReasonCode, Version, topic};
@@ -68,13 +68,7 @@ impl Shard {
         if retained_at.is_none() && can_be_refused {
             return self.ack_publish(session, token, ReasonCode::QuotaExceeded);
         }
-        let ticket = |turn: &mut Self, remaining| {
-            token.map(|token| {
-                let since = Instant::now();
-                let waiting = Waiting::Routed { session, token, remaining, worst: Outcome::Done, since };
-                turn.turn.add_waiter(turn.worker, waiting)
-            })
-        };
+        let ticket = |shard: &mut Self, count| token.map(|token| shard.publish_ticket(session, token, count));
         // If the message could not be retained and the client cannot be told, at least deliver it to current
         // subscribers.
         let routed = self.route(&message, topic, retained_at.unwrap_or(0), Some(slot), None, ticket);
@@ -106,10 +100,15 @@ impl Shard {
         }
     }
 
+    /// A ticket that acknowledges a publication after `count` confirmations.
+    #[inline]
+    fn publish_ticket(&mut self, session: SessionHandle, token: u64, count: u32) -> Ticket {
+        self.turn.add_waiter(Waiting::Routed { session, token, since: Instant::now() }, count)
+    }
+
     /// Acknowledges a publication once the batch of this turn is confirmed.
     fn wait_for_batch(&mut self, session: SessionHandle, token: u64) {
-        let waiting = Waiting::Routed { session, token, remaining: 1, worst: Outcome::Done, since: Instant::now() };
-        let ticket = self.turn.add_waiter(self.worker, waiting);
+        let ticket = self.publish_ticket(session, token, 1);
         self.confirm_with_batch(Some(ticket));
     }
 
@@ -144,11 +143,7 @@ impl Shard {
         if retained_at.is_none() && token.is_some() && is_v5 {
             return self.ack_publish(session, token, ReasonCode::QuotaExceeded);
         }
-        let waiting =
-            |token| Waiting::Routed { session, token, remaining: 1, worst: Outcome::Done, since: Instant::now() };
-        let ticket = token
-            .map(|token| self.turn.add_waiter(self.worker, waiting(token)))
-            .or_else(|| self.detached_ticket(&ruled));
+        let ticket = token.map(|token| self.publish_ticket(session, token, 1)).or_else(|| self.detached_ticket(&ruled));
         let routed = self.route_with_outputs(ruled, from, ticket, |shard, ticket| {
             shard.route(message, message.topic(), retained_at.unwrap_or(0), from, None, ticket)
         });
@@ -261,10 +256,7 @@ impl Shard {
         };
         let (told, kept) = oneshot::channel();
         let mut told = Some(told);
-        let mut wait = |shard: &mut Self, remaining| {
-            let waiting = Waiting::Operator { result_tx: told.take()?, remaining, worst: Outcome::Done };
-            Some(shard.turn.add_waiter(shard.worker, waiting))
-        };
+        let mut wait = |shard: &mut Self, count| Some(shard.turn.add_waiter(Waiting::Operator(told.take()?), count));
         if let Some(ruled) = ruled {
             let ticket = wait(self, 1);
             let routed = self.route_with_outputs(*ruled, None, ticket, |shard, ticket| {

@@ -436,8 +436,7 @@ impl Shard {
     #[cold]
     fn close_all_unread(&mut self) {
         self.begin_turn();
-        let mut slots = Vec::new();
-        self.sessions.walk(0, usize::MAX, |slot, entry| slots.extend(entry.conn.is_some().then_some(slot)));
+        let slots = self.sessions.slots_where(|entry| entry.conn.is_some());
         if !slots.is_empty() {
             tracing::warn!(connections = slots.len(), "this node was suspended: closing its connections unread");
         }

@@ -13,7 +13,7 @@ use mqtt::{Time, Version};
 use store::{Op, SessionHead, Sid, UnixMillis, Waiting};
 
 use crate::worker::journal::records;
-use crate::worker::sessions::entry::{Entry, MoveState};
+use crate::worker::sessions::entry::MoveState;
 use crate::worker::sessions::history::History;
 use crate::worker::sessions::table::SessionHandle;
 use crate::worker::shard::Shard;
@@ -138,13 +138,8 @@ impl Shard {
             last_seq: 0,
         };
         let session = Session::restore(client_id, session, [], [], clock.now);
-        self.insert_offline(
-            session,
-            records::identity(kept.principal, kept.ip),
-            None,
-            (epoch, MoveState::Settled),
-            clock.wall,
-        );
+        let identity = records::identity(kept.principal, kept.ip);
+        self.insert_offline(session, identity, None, (epoch, MoveState::Settled), clock.wall);
     }
 
     /// The first message after `after` without a body, if the session is still offline.
@@ -176,9 +171,7 @@ impl Shard {
     /// client's earlier stored session, so that session must end.
     pub(crate) fn drop_late_reservation(&mut self, client_id: &str, sid: Sid, epoch: Epoch) {
         self.begin_turn();
-        let slot = self.sessions.find(client_id);
-        let kept = slot.and_then(|slot| self.sessions.at(slot)?.sid());
-        if let Some(slot) = slot.filter(|_| kept.is_some_and(|kept| kept < sid)) {
+        if let Some(slot) = self.sessions.find_if(client_id, |entry| entry.sid().is_some_and(|kept| kept < sid)) {
             self.prepare_existing(slot, true);
         }
         self.push_op(Op::DropSession { sid, epoch: epoch.0 });
@@ -189,26 +182,14 @@ impl Shard {
         self.begin_turn();
         let existing = self.sessions.find(&negotiated.client_id).filter(|_| !negotiated.clean_start);
         let found = existing.and_then(|slot| Some((slot, self.sessions.at_mut(slot)?)));
-        // A session that ends with its connection, or has expired, is replaced instead of resumed.
-        let now = self.turn.now;
-        let lives = |entry: &Entry| {
-            let ends = entry.session.expiry() == 0 || (entry.conn.is_none() && entry.session.is_over(now));
-            !ends
+        let Some((slot, entry)) = found.filter(|(_, entry)| !entry.is_replaced_at_connect(self.turn.now)) else {
+            return if negotiated.session_expiry == 0 { StoreNeed::Nothing } else { StoreNeed::NewSid };
         };
-        match found.filter(|(_, entry)| lives(entry)) {
-            Some((slot, entry)) => {
-                let (session, sid) = (entry.handle(slot), entry.sid());
-                match sid.and_then(|sid| Some((sid, entry.session.missing_after(after)?))) {
-                    Some((sid, first)) => {
-                        self.submit();
-                        StoreNeed::Bodies { session, sid, first }
-                    }
-                    None => StoreNeed::Nothing,
-                }
-            }
-            None if negotiated.session_expiry == 0 => StoreNeed::Nothing,
-            None => StoreNeed::NewSid,
-        }
+        let Some(sid) = entry.sid() else { return StoreNeed::Nothing };
+        let Some(first) = entry.session.missing_after(after) else { return StoreNeed::Nothing };
+        let session = entry.handle(slot);
+        self.submit();
+        StoreNeed::Bodies { session, sid, first }
     }
 
     /// Adds message bodies from the store to a session. `names` ranges from the first requested number to the last one

@@ -429,11 +429,8 @@ impl Shard {
                 continue;
             }
             if flood.is_empty() {
-                self.queue_for_peer_member(
-                    peer,
-                    message,
-                    GroupDelivery { group: group.clone(), key, hops: 0, floor: 0 },
-                );
+                let for_group = GroupDelivery { group: group.clone(), key, hops: 0, floor: 0 };
+                self.queue_for_peer_member(peer, message, for_group);
             }
             chosen.push(GroupTarget { group, target: Target::There(peer) });
         }

@@ -12,6 +12,7 @@ use mqtt::{Message, Qos, ReasonCode, topic};
 use rules::{Context, Destination, MAX_STEPS, Output};
 use tokio::sync::oneshot;
 
+use crate::worker::parts::indexing::PostponedWork;
 use crate::worker::parts::rule_runner::{RULE_CLIENT_ID, RuleResult, Sender};
 use crate::worker::shard::Shard;
 use crate::worker::shard::route::Routed;
@@ -45,7 +46,7 @@ impl Shard {
             && self.rule_runner.charge((Some(session), self.turn.now), steps)
         {
             self.counters.inc(Metric::RulesDeferred);
-            self.indexing.defer(session);
+            self.indexing.postpone(PostponedWork::Deferred(session));
             self.flush_soon();
         }
         if matches!(sender, Sender::Offline(..)) && self.rule_runner.charge((None, self.turn.now), steps) {
@@ -92,7 +93,7 @@ impl Shard {
     /// A ticket for outputs without a waiting publisher. Peers must confirm them, so that they survive a broken link.
     pub(super) fn detached_ticket(&mut self, ruled: &RuleResult) -> Option<Ticket> {
         let is_needed = ruled.outputs.iter().any(|output| output.message.qos != Qos::AtMostOnce);
-        is_needed.then(|| self.turn.add_waiter(self.worker, Waiting::redispatched(None, 1)))
+        is_needed.then(|| self.turn.add_waiter(Waiting::Redispatched(None), 1))
     }
 
     /// Routes the outputs of a rule that has rejected the original.
@@ -184,9 +185,7 @@ impl Shard {
             piece.refusal = self.outputs_refusal(&ruled);
             if piece.refusal.is_none() {
                 let (result_tx, confirmation) = oneshot::channel();
-                let ticket = self
-                    .turn
-                    .add_waiter(self.worker, Waiting::Operator { result_tx, remaining: 1, worst: Outcome::Done });
+                let ticket = self.turn.add_waiter(Waiting::Operator(result_tx), 1);
                 let routed = self.route_with_outputs(*ruled, None, Some(ticket), |_, _| Routed::default());
                 piece.confirmations.push(routed.ticket.map(|_| confirmation));
             }

@@ -8,7 +8,6 @@ use brokerd_base::registry::{Epoch, RelayResult, Relayed, Service};
 use brokerd_base::router::OnDelivered;
 use mqtt::ReasonCode;
 use mqtt::message::SharedMessage;
-use mqtt::session::Negotiated;
 use platform::hash::HashMap;
 use store::{Claimed, Op, SessionHead, Sid, StoreError};
 
@@ -19,12 +18,6 @@ use crate::worker::mailbox::command::Command;
 use crate::worker::sessions::entry::MoveState;
 use crate::worker::sessions::table::SessionHandle;
 use crate::worker::shard::Shard;
-
-pub(crate) enum ClaimStep {
-    /// Another CONNECT of the client came first.
-    Stale,
-    Claim(store::Claim),
-}
 
 impl Shard {
     /// Whether this client has no session here, and is not connecting.
@@ -41,39 +34,31 @@ impl Shard {
         Ok(())
     }
 
-    /// Submits earlier changes before the claim. Later changes of the session carry the new epoch.
-    pub(crate) fn begin_store_claim(&mut self, negotiated: &Negotiated, epoch: Epoch, is_clean: bool) -> ClaimStep {
+    /// Submits earlier changes before the claim. Later changes of the session carry the new epoch. `None` if another
+    /// CONNECT of the client came first.
+    pub(crate) fn begin_store_claim(&mut self, client_id: &str, epoch: Epoch, is_clean: bool) -> Option<store::Claim> {
         self.begin_turn();
         self.submit();
-        let slot = self.sessions.find(&negotiated.client_id);
         let now = self.turn.now;
-        let entry = slot.and_then(|slot| self.sessions.at_mut(slot)).filter(|entry| !entry.is_departing);
+        let entry = self.sessions.by_id_mut(client_id).filter(|entry| !entry.is_departing);
         let (mut is_clean, mut held) = (is_clean, None);
         if let Some(entry) = entry {
             if entry.epoch > epoch {
-                return ClaimStep::Stale;
+                return None;
             }
-            let is_over = entry.session.expiry() == 0 || (entry.conn.is_none() && entry.session.is_over(now));
-            is_clean |= entry.sid().is_some() && is_over;
+            is_clean |= entry.sid().is_some() && entry.is_replaced_at_connect(now);
             // An ending session releases its epoch. The registrar must not mistake that for the end of the new one.
             if entry.sid().is_some() && !is_clean {
                 held = Some(std::mem::replace(&mut entry.epoch, epoch).0);
             }
         }
-        ClaimStep::Claim(store::Claim {
-            client_id: (&*negotiated.client_id).into(),
-            epoch: epoch.0,
-            node: (&*self.shared.node).into(),
-            is_clean,
-            held,
-        })
+        Some(store::Claim { held, ..self.shared.store_claim(client_id, epoch, is_clean) })
     }
 
     /// Another node has owned the session meanwhile, so the copy here is outdated. Releases the copy, unless another
     /// CONNECT has already claimed a higher epoch.
     pub(crate) fn drop_fenced_copy(&mut self, client_id: &str, epoch: Epoch) {
-        let slot = self.sessions.find(client_id);
-        let entry = slot.and_then(|slot| self.sessions.at(slot)).filter(|entry| entry.epoch <= epoch);
+        let entry = self.sessions.by_id(client_id).filter(|entry| entry.epoch <= epoch);
         if let Some(sid) = entry.and_then(|entry| entry.sid()) {
             self.release_fenced(sid);
         }
@@ -133,9 +118,7 @@ impl Shard {
     /// of order.
     pub(crate) fn sort_loaded(&mut self, client_id: &str) {
         self.begin_turn();
-        let Some(slot) = self.sessions.find(client_id) else { return };
-        let is_away = self.sessions.at(slot).is_some_and(|entry| entry.conn.is_none() && !entry.is_departing);
-        if is_away {
+        if let Some(slot) = self.sessions.find_if(client_id, |entry| entry.conn.is_none() && !entry.is_departing) {
             self.step(slot, |session, limits, _, out| session.arrange(0, limits, out));
         }
     }
@@ -193,8 +176,7 @@ impl Shard {
             client = &*self.sessions.client_id(slot),
             "this node no longer owns the session in the store: another node has it, or it was lost in a failover"
         );
-        let is_connected = self.sessions.at(slot).is_some_and(|entry| entry.conn.is_some());
-        if is_connected {
+        if self.sessions.conn(slot).is_some() {
             self.disconnect(slot, ReasonCode::SessionTakenOver);
         }
         if self.sessions.get(session).is_some() {
@@ -206,8 +188,7 @@ impl Shard {
     pub(crate) fn take_relayed(&mut self, relayed: &Relayed, done: Arc<OnDelivered>) -> Option<RelayResult> {
         self.begin_turn();
         let is_claimed = self.takeovers.pending().has(&relayed.client_id);
-        let slot = self.sessions.find(&relayed.client_id);
-        let Some((slot, entry)) = slot.and_then(|slot| Some((slot, self.sessions.at(slot)?))) else {
+        let Some((slot, entry)) = self.sessions.find_entry(&relayed.client_id) else {
             return Some(RelayResult::NotHere);
         };
         if entry.is_departing || (is_claimed && entry.sid() != Some(Sid(relayed.sid))) {
@@ -218,7 +199,7 @@ impl Shard {
         }
         let (clock, session) = (self.shared.clock(), entry.handle(slot));
         for bytes in &relayed.entries {
-            let Some(delivery) = decode_delivery(bytes, clock) else {
+            let Ok(delivery) = decode_delivery(bytes, clock) else {
                 tracing::warn!(client = &*relayed.client_id, "cannot read an entry from another node");
                 continue;
             };

@@ -42,15 +42,8 @@ impl Shard {
         allowed: HashSet<u32>,
     ) {
         let Some(entry) = self.sessions.at(slot) else { return };
-        let suback = PendingSuback {
-            packet_id,
-            epoch,
-            codes: Vec::with_capacity(requested.len()),
-            replays: Vec::new(),
-            filters: Vec::new(),
-            revoked: Vec::new(),
-            allowed,
-        };
+        let codes = Vec::with_capacity(requested.len());
+        let suback = PendingSuback { packet_id, epoch, codes, allowed, ..PendingSuback::default() };
         let most = self.indexing.reserve(requested.len());
         let session = entry.handle(slot);
         let making =
@@ -62,16 +55,7 @@ impl Shard {
     pub(super) fn subscribe_long(&mut self, slot: u32, long: Box<FilterBatch>) {
         self.counters.inc(Metric::SubscribeReceived);
         let Some(entry) = self.sessions.at(slot) else { return };
-        let packet_id = Some(long.packet_id);
-        let suback = PendingSuback {
-            packet_id,
-            epoch: entry.epoch,
-            codes: Vec::new(),
-            replays: Vec::new(),
-            filters: Vec::new(),
-            revoked: Vec::new(),
-            allowed: HashSet::default(),
-        };
+        let suback = PendingSuback { packet_id: Some(long.packet_id), epoch: entry.epoch, ..PendingSuback::default() };
         let (session, requested) = (entry.handle(slot), Vec::new().into_iter());
         let most = self.indexing.reserve(MAX_CHANGES_PER_TURN);
         self.activate_some(SubscribeProgress { session, requested, remainder: Some(long), suback, version: 0 }, most);
@@ -96,13 +80,12 @@ impl Shard {
             }
             let is_waiting = entry.conn.is_some() && entry.epoch == making.suback.epoch;
             let Some(long) = making.remainder.as_mut().filter(|long| is_waiting && !long.is_over()) else { break };
-            let limits = &self.shared.clone().settings.session;
-            let Some(entry) = self.sessions.get_mut(session) else { break };
+            let limits = &self.shared.settings.session;
             making.requested =
                 entry.session.request_some(long, MAX_CHANGES_PER_CLIENT.min(most - count), limits).into_iter();
         }
         if making.requested.len() > 0 || making.remainder.as_ref().is_some_and(|long| !long.is_over()) {
-            self.indexing.postpone_subscribe(making);
+            self.indexing.postpone(PostponedWork::Subscribe(Box::new(making)));
             self.flush_soon();
             return count;
         }
@@ -111,8 +94,7 @@ impl Shard {
         }
         self.save_session(slot);
         let SubscribeProgress { suback, version, .. } = making;
-        let waiting = Waiting::Suback { session, suback: Box::new(suback) };
-        let ticket = self.turn.add_waiter(self.worker, waiting);
+        let ticket = self.turn.add_waiter(Waiting::Suback { session, suback: Box::new(suback) }, 1);
         if self.shared.forward.when_live(version, ticket)
             && let Some(Waiting::Suback { suback: answer, .. }) = self.turn.cancel_wait(ticket)
         {
@@ -142,12 +124,8 @@ impl Shard {
             false => self.authorizer.check_subscription(self.sessions.at(slot), granted.plain(), granted.options.qos),
         };
         let refusal = if !self.count_decision(verdict == Verdict::Allow) {
-            self.log().report_denied(
-                slot,
-                Action::Subscribe(abbreviate_queue(granted.plain())),
-                granted.options.qos,
-                false,
-            );
+            let action = Action::Subscribe(abbreviate_queue(granted.plain()));
+            self.log().report_denied(slot, action, granted.options.qos, false);
             Some((ReasonCode::NotAuthorized, Metric::SubscribeAuthError))
         } else if one.is_new && self.shared.overload.sheds(Step::Publishers) {
             Some((ReasonCode::QuotaExceeded, Metric::SubscriptionsShed))
@@ -159,12 +137,8 @@ impl Shard {
             if reason == ReasonCode::NotAuthorized {
                 let action = Action::Subscribe(abbreviate_queue(&granted.filter));
                 self.record_denial(slot, action, (granted.options.qos, false), verdict);
-                if !one.is_new
-                    && self
-                        .sessions
-                        .at_mut(slot)
-                        .is_some_and(|entry| self.authorizer.keeps_subscription(entry, &granted))
-                {
+                let keeps = |entry: &mut Entry| self.authorizer.keeps_subscription(entry, &granted);
+                if !one.is_new && self.sessions.at_mut(slot).is_some_and(keeps) {
                     return Err(reason);
                 }
                 answer.revoked.extend((!one.is_new).then(|| granted.clone()));
@@ -239,11 +213,8 @@ impl Shard {
             // The requesting connection has ended, but the session keeps the subscription.
             return self.refill(session.slot);
         }
-        self.publish_subscriptions(
-            session.slot,
-            "subscribed",
-            answer.filters.iter().map(|(filter, qos)| (filter, *qos)),
-        );
+        let filters = answer.filters.iter().map(|(filter, qos)| (filter, *qos));
+        self.publish_subscriptions(session.slot, "subscribed", filters);
         if let Some(packet_id) = answer.packet_id {
             self.counters.inc(Metric::SubackSent);
             self.counters.inc(Metric::PacketsSent);
@@ -262,11 +233,8 @@ impl Shard {
             }
         }
         self.save_session(slot);
-        self.publish_subscriptions(
-            slot,
-            "unsubscribed",
-            gone.iter().map(|granted| (&granted.filter, granted.options.qos)),
-        );
+        let filters = gone.iter().map(|granted| (&granted.filter, granted.options.qos));
+        self.publish_subscriptions(slot, "unsubscribed", filters);
         // Messages in flight stay, because the client already has them.
         let left = self.take_undelivered(slot, gone.iter().cloned(), false);
         self.reassign(slot, left);
@@ -290,7 +258,7 @@ impl Shard {
         self.step(session.slot, |session, _, _, out| gone = session.unsubscribe_some(&mut ending.remainder, most, out));
         self.unsubscribe(session.slot, &gone);
         if !ending.remainder.is_over() {
-            self.indexing.postpone_unsubscribe(ending);
+            self.indexing.postpone(PostponedWork::Unsubscribe(ending));
             self.flush_soon();
         }
         most
@@ -338,7 +306,7 @@ impl Shard {
                 self.shared.index.end(&granted.filter, (self.worker, slot), granted.serial, last);
             }
         }
-        self.indexing.postponed.push_back(PostponedWork::Unindex(slot, gone));
+        self.indexing.postpone(PostponedWork::Unindex(slot, gone));
         most
     }
 

@@ -13,7 +13,7 @@ use brokerd_base::router::OnDelivered;
 use brokerd_base::time::wall_millis;
 use mqtt::message::SharedMessage;
 use mqtt::session::{Closing, Negotiated, Will};
-use mqtt::{Message, MessageId, Qos};
+use mqtt::{MessageId, Qos};
 use store::{Op, State, Store};
 use tokio::sync::oneshot;
 
@@ -24,6 +24,7 @@ use crate::worker::parts::authorizer::pending::{PendingKind, PendingPublish};
 use crate::worker::parts::presence;
 use crate::worker::parts::presence::{InterruptedClients, RECONNECT_GRACE_SECS};
 use crate::worker::parts::rule_runner::Sender;
+use crate::worker::parts::sent_wills::DueWill;
 use crate::worker::sessions::entry::Entry;
 use crate::worker::shard::Shard;
 use crate::worker::turn::Waiting;
@@ -107,7 +108,7 @@ impl Shard {
 
     /// Forgets stored wills whose delivery is in progress. The node stops, and receivers get them before it ends.
     pub(super) fn forget_wills_in_flight(&mut self) {
-        let under_way = self.turn.waiting.values().filter_map(|one| match one {
+        let under_way = self.turn.waiting().filter_map(|one| match one {
             Waiting::Detached { id, .. } if is_will(*id) => Some(*id),
             _ => None,
         });
@@ -118,71 +119,51 @@ impl Shard {
     /// Publishes the will of a lost connection. If this node is not in sync with all others, it may have been
     /// suspended. Its client may then have reconnected to another node, so a node without replicas queries its peers
     /// first. With replicas, another node has sent the will in that case, and receivers drop this duplicate.
-    pub(super) fn send_own_will(
-        &mut self,
-        client_id: &Arc<str>,
-        identity: &Identity,
-        epoch: Epoch,
-        will: Message,
-        is_stored: bool,
-    ) {
+    pub(super) fn send_own_will(&mut self, will: DueWill) {
         if self.is_stopping || self.turn.service.is_replicated() || !self.shared.forward.may_have_been_away() {
-            return self.send_will(client_id, identity, epoch, will, is_stored);
+            return self.send_will(will);
         }
-        self.decide_will(client_id, false); // the will of an earlier connection is void by now
-        let id = stored_will_id(&self.shared.node, epoch);
-        self.wills.record_sent(id, client_id);
-        self.wills.add_undecided(client_id.clone(), (identity.clone(), epoch, will));
-        let (cluster, client_id) = (self.shared.cluster.clone(), client_id.clone());
+        let (cluster, client_id, epoch) = (self.shared.cluster.clone(), will.client_id.clone(), will.epoch);
+        self.decide_will(&client_id, false); // the will of an earlier connection is void by now
+        self.wills.record_sent(stored_will_id(&self.shared.node, epoch), &client_id);
+        self.wills.add_undecided(will);
         self.spawn(async move { Command::DecideWill { is_due: !cluster.is_back(&client_id, epoch).await, client_id } });
     }
 
     /// Publishes or withdraws a will after other nodes were asked about its client.
     pub(super) fn decide_will(&mut self, client_id: &str, is_due: bool) {
-        let Some((client_id, (identity, epoch, will))) = self.wills.take_undecided(client_id) else {
-            return;
-        };
+        let Some(will) = self.wills.take_undecided(client_id) else { return };
         if is_due {
-            self.send_will(&client_id, &identity, epoch, will, false);
+            self.send_will(DueWill { is_stored: false, ..will });
         } else {
-            self.withdraw_will(&client_id, epoch);
+            self.withdraw_will(&will.client_id, will.epoch);
         }
     }
 
     /// Publishes a client's will, unless another node has done so or the client has lost the permission.
-    pub(super) fn send_will(
-        &mut self,
-        client_id: &Arc<str>,
-        identity: &Identity,
-        epoch: Epoch,
-        mut will: Message,
-        is_stored: bool,
-    ) {
-        let identity = self.authorizer.policy().detach_login(identity, &mut will);
-        if !self.authorizer.must_await_permission(client_id, &identity, &will, false) {
-            return self.publish_will(client_id, &identity, epoch, will, is_stored);
+    pub(super) fn send_will(&mut self, mut will: DueWill) {
+        will.identity = self.authorizer.policy().detach_login(&will.identity, &mut will.message);
+        if !self.authorizer.must_await_permission(&will.client_id, &will.identity, &will.message, false) {
+            return self.publish_will(will);
         }
+        let DueWill { client_id, identity, epoch, message, is_stored } = will;
         let kind = PendingKind::Will { epoch, is_stored, is_outdated: false };
-        self.await_permission(client_id, PendingPublish { kind, message: will, identity, since: self.turn.now });
+        self.await_permission(&client_id, PendingPublish { kind, message, identity, since: self.turn.now });
     }
 
-    pub(super) fn publish_will(
-        &mut self,
-        client_id: &Arc<str>,
-        identity: &Identity,
-        epoch: Epoch,
-        mut will: Message,
-        is_stored: bool,
-    ) {
+    pub(super) fn publish_will(&mut self, DueWill { client_id, identity, epoch, mut message, is_stored }: DueWill) {
         let (is_replicated, id) = (self.turn.service.is_replicated(), stored_will_id(&self.shared.node, epoch));
         // No other node sends the will of a replicated session. So it is a delayed message that is due now.
-        will.id =
-            if is_stored && is_replicated { delayed_id(&self.shared.node, epoch.0) } else { will_id(client_id, epoch) };
-        self.publish_once(id, client_id, identity, will);
+        message.id = if is_stored && is_replicated {
+            delayed_id(&self.shared.node, epoch.0)
+        } else {
+            will_id(&client_id, epoch)
+        };
+        self.publish_once(id, &client_id, &identity, message);
         // With replicas, the other node keeps a will until all receivers have it.
         let is_under_way = self.wills.client_of(id).is_some() || !self.turn.may_route;
         if !(is_replicated && (is_stored || is_under_way)) {
-            self.shared.cluster.withdraw(client_id, epoch);
+            self.shared.cluster.withdraw(&client_id, epoch);
         }
     }
 
@@ -228,12 +209,8 @@ impl Shard {
             }
         });
         // With replicas, the other node keeps the event until all receivers have it.
-        self.publish_event(
-            event,
-            epoch,
-            None,
-            (self.turn.service.is_replicated() && !self.is_stopping).then(|| withdraw.clone()),
-        );
+        let is_kept = self.turn.service.is_replicated() && !self.is_stopping;
+        self.publish_event(event, epoch, None, is_kept.then(|| withdraw.clone()));
     }
 
     /// The last event of a connection has no number.
@@ -244,8 +221,7 @@ impl Shard {
         }
         self.counters.inc(Metric::PresenceEvents);
         // No publisher waits for an event, but peers must confirm it, so that it survives a broken link.
-        let ticket =
-            |shard: &mut Self, count| Some(shard.turn.add_waiter(shard.worker, Waiting::redispatched(done, count)));
+        let ticket = |shard: &mut Self, count| Some(shard.turn.add_waiter(Waiting::Redispatched(done), count));
         let to_pause = self.backpressure.to_pause();
         let message = Arc::new(message);
         self.route(&message, message.topic(), 0, None, None, ticket);
@@ -291,12 +267,8 @@ impl Shard {
         if last.event_of().is_some() {
             let Some(event) = ClientEvent::from_json(last.will.message.payload()) else { return };
             let event = ClientEvent { at: wall_millis(), ..event };
-            if !self.complete_broadcast(&presence::to_message(
-                event.clone(),
-                last.epoch,
-                None,
-                self.shared.settings.presence,
-            )) {
+            let message = presence::to_message(event.clone(), last.epoch, None, self.shared.settings.presence);
+            if !self.complete_broadcast(&message) {
                 self.publish_event(event, last.epoch, None, None);
             }
             return;
@@ -306,7 +278,13 @@ impl Shard {
         let principal = last.user.map_or(Principal::Anonymous, |name| Principal::User((&*name).into()));
         let identity = self.authorizer.policy().detach_login(&Identity::new(principal, last.ip), &mut message);
         if !self.complete_broadcast(&message) {
-            self.send_will(&client_id, &identity, last.epoch, message, false);
+            self.send_will(DueWill {
+                client_id: client_id.clone(),
+                identity,
+                epoch: last.epoch,
+                message,
+                is_stored: false,
+            });
         } else if let Some(ruled) = self.run_rules(&message, message.topic(), Sender::Offline(&client_id, &identity)) {
             // The will has arrived here, but its outputs may not have left its node.
             self.route_outputs_alone(*ruled, None);

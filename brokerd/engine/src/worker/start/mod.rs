@@ -19,7 +19,7 @@ use brokerd_config::Config;
 use platform::simulation;
 use store::Store;
 use tokio::sync::{Notify, oneshot};
-use tokio::task::spawn_local;
+use tokio::task::{JoinHandle, spawn_local};
 use tokio_util::sync::CancellationToken;
 
 use crate::transport::{SharedThread, Sockets};
@@ -262,15 +262,17 @@ fn spawn_task(shard: Handle, task: Task) {
         Task::Rematch(messages, done) => spawn_local(relay::rematch(shard, messages, done)),
         Task::ResolveUnclaimed => spawn_local(unclaimed::resolve_all(shard)),
         Task::LoadMembers(members) => spawn_local(resume::load_members(shard, members)),
-        Task::Adopt(head, done) => spawn_local(shared_store::adopt(shard, *head, done)),
-        Task::Fetch(fetch, page) => spawn_local(serve::serve_page(shard, *fetch, page)),
-        Task::Take(owned, expiry, from, done) => spawn_local(evacuate::accept_offer(shard, *owned, expiry, from, done)),
-        Task::TakeBatch(from, part, done) => {
-            spawn_local(async { drop(done.send(target::take_batch(shard, from, part).await)) })
+        Task::Adopt(head, done) => spawn_with_reply(shared_store::adopt(shard, *head), done),
+        Task::Fetch(fetch, done) => spawn_with_reply(serve::serve_page(shard, *fetch), done),
+        Task::Take(owned, expiry, from, done) => {
+            spawn_with_reply(evacuate::accept_offer(shard, *owned, expiry, from), done)
         }
-        Task::FetchBatch(part, done) => spawn_local(async { drop(done.send(serve::serve_pages(shard, part).await)) }),
-        Task::DeleteBatch(part, done) => {
-            spawn_local(async { drop(done.send(source::delete_moved(shard, part).await)) })
-        }
+        Task::TakeBatch(from, part, done) => spawn_with_reply(target::take_batch(shard, from, part), done),
+        Task::FetchBatch(part, done) => spawn_with_reply(serve::serve_pages(shard, part), done),
+        Task::DeleteBatch(part, done) => spawn_with_reply(source::delete_moved(shard, part), done),
     });
+}
+
+fn spawn_with_reply<T: 'static>(work: impl Future<Output = T> + 'static, done: oneshot::Sender<T>) -> JoinHandle<()> {
+    spawn_local(async { drop(done.send(work.await)) }) // the caller may have given up
 }

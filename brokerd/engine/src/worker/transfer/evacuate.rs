@@ -8,7 +8,7 @@ use tokio::sync::oneshot;
 use crate::worker::handle::Handle;
 use crate::worker::journal::records;
 use crate::worker::mailbox::command::Task;
-use crate::worker::parts::takeover::claims::{ClaimKind, holder_of};
+use crate::worker::parts::takeover::claims::{ClaimKind, holder_of, plain_claim, to_owned_id};
 use crate::worker::sessions::entry::Entry;
 use crate::worker::shard::Shard;
 use crate::worker::shared::Shared;
@@ -17,37 +17,19 @@ use crate::worker::transfer::fetch::Fetcher;
 use crate::worker::transfer::queue;
 use crate::worker::workers::{Cursor, Page, Workers};
 
-pub(crate) async fn accept_offer(
-    shard: Handle,
-    owned: Owned,
-    session_expiry: u32,
-    from: String,
-    done: oneshot::Sender<bool>,
-) {
-    let _ = done.send(take_offered(&shard, owned, session_expiry, from).await); // the caller may have given up
-}
-
-async fn take_offered(shard: &Handle, owned: Owned, session_expiry: u32, from: String) -> bool {
-    let Owned { client_id, epoch, holder } = owned;
+pub(crate) async fn accept_offer(shard: Handle, owned: Owned, session_expiry: u32, from: String) -> bool {
+    let client_id = owned.client_id.clone();
     if !shard.borrow().lacks_session(&client_id) || shard.borrow().takeovers().adopting().has(&client_id) {
         return false; // or an earlier request is still trying
     }
     let until = tokio::time::Instant::now() + shard.borrow().shared().settings.connect_timeout;
-    let Ok(in_progress) = queue::admit(shard, until).await else { return false };
-    let claim = Claim {
-        client_id: client_id.clone(),
-        holder,
-        needs_registrar: true,
-        is_orphan: false,
-        clean_start: false,
-        session_expiry,
-        known: epoch,
-    };
-    let (claiming, granted) = ActiveClaim::request(shard, claim, ClaimKind::Client).await;
+    let Ok(in_progress) = queue::admit(&shard, until).await else { return false };
+    let claim = Claim { needs_registrar: true, ..plain_claim(owned, session_expiry) };
+    let (claiming, granted) = ActiveClaim::request(&shard, claim, ClaimKind::Client).await;
     if let Ok(grant) = &granted {
         // Without the session, this node answers that it has not taken it.
         let (taking, previous) =
-            (Fetcher::new(shard, &client_id, grant.epoch), grant.previous.as_deref().unwrap_or(&from));
+            (Fetcher::new(&shard, &client_id, grant.epoch), grant.previous.as_deref().unwrap_or(&from));
         let _ = if in_progress.is_replicated {
             taking.run_replicated(Some(previous)).await
         } else {
@@ -63,10 +45,7 @@ async fn take_offered(shard: &Handle, owned: Owned, session_expiry: u32, from: S
         shard.handle_superseded(&client_id, loss, oneshot::channel().0);
         return false;
     }
-    let slot = shard
-        .sessions()
-        .find(&client_id)
-        .filter(|slot| shard.sessions().at(*slot).is_some_and(|entry| !entry.is_moving())); // otherwise the source takes it back
+    let slot = shard.sessions().find_if(&client_id, |entry| !entry.is_moving()); // otherwise the source takes it back
     if let Some(slot) = slot {
         shard.unload_bodies(slot);
         shard.replicate_will(slot);
@@ -83,14 +62,11 @@ impl Workers {
         let worker = self.mailboxes.worker_of(client_id);
         let id = client_id.clone();
         let offline = move |shard: &mut Shard| {
-            let slot = shard.sessions().find(&id)?;
-            let entry = shard.sessions().at(slot)?;
+            let entry = shard.sessions().by_id(&id)?;
             let is_free = (entry.conn.is_none() || entry.is_bridge())
                 && (!entry.is_moving() || shard.is_unfetched(entry))
                 && !shard.takeovers().pending().has(&id);
-            let holder = holder_of(&entry.identity.principal);
-            let owned = Owned { client_id: id, epoch: entry.epoch, holder };
-            is_free.then(|| (owned, entry.session.expiry(), shard.shared().cluster.clone()))
+            is_free.then(|| (to_owned_id(entry), entry.session.expiry(), shard.shared().cluster.clone()))
         };
         match self.call(worker, offline).await.flatten() {
             Some((owned, session_expiry, elsewhere)) => elsewhere.give(owned, session_expiry, to.to_owned()).await,

@@ -16,11 +16,8 @@ use crate::worker::workers::{POLL_INTERVAL, Workers};
 /// the sessions that are arriving here right now, because no other node has them.
 pub(crate) async fn rematch(shard: Handle, messages: Vec<SharedMessage>, kept: oneshot::Sender<bool>) {
     let store = shard.borrow().shared().store.clone();
-    let (connecting, adopted) = {
-        let shard = shard.borrow();
-        let claims = shard.takeovers();
-        (claims.pending().last(), claims.adopting().last())
-    };
+    let connecting = shard.borrow().takeovers().pending().last();
+    let adopted = shard.borrow().takeovers().adopting().last();
     // Later claims do not count, or a client that reconnects constantly would delay all messages.
     let is_arriving = || {
         let shard = shard.borrow();
@@ -85,11 +82,8 @@ impl Workers {
         });
         match self.call(worker, move |shard| shard.take_relayed(&relayed, handle)).await {
             Some(Some(reception)) => reception,
-            Some(None) => match done.await {
-                Ok(Outcome::Done) => RelayResult::Kept,
-                _ => RelayResult::NotHere, // the sender tries again, or refuses the message
-            },
-            None => RelayResult::NotHere,
+            Some(None) if done.await == Ok(Outcome::Done) => RelayResult::Kept,
+            _ => RelayResult::NotHere, // the sender tries again, or refuses the message
         }
     }
 }

@@ -24,7 +24,7 @@ use crate::worker::sessions::entry::MoveState;
 use crate::worker::sessions::table::SessionHandle;
 use crate::worker::shard::Shard;
 use crate::worker::transfer::fetch::{BUSY_RETRY_DELAY, Fetcher, PAGE_TIMEOUT};
-use crate::worker::transfer::resume::with_timeout;
+use crate::worker::transfer::serve::await_commit;
 use crate::worker::transfer::shared_store::await_routes;
 use crate::worker::transfer::unreplicated;
 use crate::worker::transfer::unreplicated::SearchResult;
@@ -121,7 +121,7 @@ impl Fetcher {
     /// The state of the client's session on this node, and whether another node has claimed it.
     pub(crate) fn local_state(&self) -> Option<(MoveState, bool)> {
         let shard = self.shard.borrow();
-        shard.sessions().at(shard.sessions().find(&self.client_id)?).map(|entry| (entry.move_state, entry.is_departing))
+        shard.sessions().by_id(&self.client_id).map(|entry| (entry.move_state, entry.is_departing))
     }
 
     async fn move_from(&self, node: &str, until: &mut Instant) -> TransferResult {
@@ -175,8 +175,7 @@ impl Fetcher {
         let is_open =
             || self.shard.borrow().sessions().get(session).is_some_and(|entry| entry.move_state == MoveState::Complete);
         while is_open() && self.shard.borrow().shared().forward.service().is_serving() {
-            let committed = self.shard.borrow_mut().when_committed();
-            if with_timeout(&self.shard, committed).await.is_ok_and(|committed| committed == Ok(true)) {
+            if await_commit(&self.shard).await {
                 incoming.take(); // an export finds the session on one of the nodes
                 if let Some(deletion) = cluster.ask_to_delete(node.clone(), self.client_id.clone(), self.epoch).await {
                     if is_open() {

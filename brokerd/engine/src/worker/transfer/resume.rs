@@ -6,7 +6,7 @@ use std::sync::Arc;
 use brokerd_base::metrics::Metric;
 use brokerd_base::registry::Epoch;
 use mqtt::session::Negotiated;
-use store::{Claim, Sid, Store, StoreError};
+use store::{Sid, Store, StoreError};
 use tokio::time::timeout;
 
 use crate::worker::handle::Handle;
@@ -31,6 +31,12 @@ pub(crate) async fn prepare(
     if needs_place { reserve_sid(shard, store, &negotiated.client_id, epoch).await.map(Some) } else { Ok(None) }
 }
 
+/// Waits until the batches of this worker have reached the store.
+pub(crate) async fn await_submitted(shard: &Handle) {
+    let Some(submitted) = shard.borrow_no_clock().when_submitted() else { return };
+    let _ = submitted.await; // cannot fail while this task runs
+}
+
 /// Reads committed messages. Recent ones may still wait for other workers and not be in the store's queue yet, so these
 /// are awaited first. Returns the number of the last message of the page.
 async fn load_page(
@@ -40,14 +46,8 @@ async fn load_page(
     sid: Sid,
     first: u64,
 ) -> Result<u64, StoreError> {
-    let (submitted, last) = {
-        let mut shard = shard.borrow_mut();
-        let last = shard.sessions().get(session).map_or(0, |entry| entry.session.kept().last_seq);
-        (shard.when_submitted(), last)
-    };
-    if let Some(submitted) = submitted {
-        let _ = submitted.await; // cannot fail while this task runs
-    }
+    let last = shard.borrow_mut().sessions().get(session).map_or(0, |entry| entry.session.kept().last_seq);
+    await_submitted(shard).await;
     store.flush().await?;
     let page = store.fetch(sid, first.saturating_sub(1), PAGE_SIZE, PAGE_BYTES).await?;
     Ok(shard.borrow_mut().load_bodies(session, first..=last, page))
@@ -102,9 +102,7 @@ pub(crate) async fn reserve_sid(
     client_id: &Arc<str>,
     epoch: Epoch,
 ) -> Result<Sid, StoreError> {
-    let node = shard.borrow().shared().node.clone();
-    let claim =
-        Claim { client_id: (&**client_id).into(), epoch: epoch.0, node: (&*node).into(), is_clean: true, held: None };
+    let claim = shard.borrow().shared().store_claim(client_id, epoch, true);
     let store = store.clone();
     let mut claiming = Box::pin(async move { store.claim(claim).await });
     let late = match with_timeout(shard, &mut claiming).await {

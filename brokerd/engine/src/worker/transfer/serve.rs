@@ -15,15 +15,14 @@ use crate::worker::shard::departure::{DraftPage, PAGE_BYTES, PAGE_MESSAGES};
 use crate::worker::transfer::resume;
 use crate::worker::workers::Workers;
 
-pub(crate) async fn serve_page(shard: Handle, fetch: Fetch, answer: oneshot::Sender<Fetched>) {
+pub(crate) async fn serve_page(shard: Handle, fetch: Fetch) -> Fetched {
     let draft = shard.borrow_mut().draft_page(&fetch);
-    let fetched = match draft {
+    match draft {
         Ok(draft) if draft.needs_commit && !await_commit(&shard).await => Fetched::Busy,
         // For a head request, the offset refers to the record, so messages start at 0.
         Ok(draft) => fill_page(&shard, draft, if fetch.is_head { 0 } else { fetch.offset }).await,
         Err(fetched) => fetched,
-    };
-    let _ = answer.send(fetched); // the caller may have given up
+    }
 }
 
 /// Like [`serve_page`], for a batch. All pages share one wait for the store.
@@ -120,14 +119,8 @@ async fn read_bodies(shard: &Handle, draft: &mut DraftPage) -> Result<(), StoreE
 
 /// Waits until the store has committed all current changes of this worker.
 pub(crate) async fn flush_store(shard: &Handle, store: &Store) -> Result<(), StoreError> {
-    let submitted = {
-        let mut shard = shard.borrow_mut();
-        shard.submit();
-        shard.when_submitted()
-    };
-    if let Some(submitted) = submitted {
-        let _ = submitted.await; // cannot fail while this task runs
-    }
+    shard.borrow_mut().submit();
+    resume::await_submitted(shard).await;
     store.flush().await
 }
 

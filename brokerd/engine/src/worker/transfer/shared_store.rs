@@ -4,7 +4,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use brokerd_base::registry::{Claim, Epoch, Grant};
+use brokerd_base::registry::{Claim, Epoch, Grant, Owned};
 use brokerd_base::router::Outcome;
 use brokerd_base::time::wall_millis;
 use mqtt::session::Negotiated;
@@ -14,10 +14,8 @@ use tokio::task::JoinSet;
 use tokio::time::timeout;
 
 use crate::worker::handle::Handle;
-use crate::worker::journal::records;
 use crate::worker::mailbox::command::Task;
-use crate::worker::parts::takeover::claims::{ClaimKind, holder_of};
-use crate::worker::shard::shared_store::ClaimStep;
+use crate::worker::parts::takeover::claims::{ClaimKind, plain_claim};
 use crate::worker::transfer::claiming::ActiveClaim;
 use crate::worker::transfer::resume;
 use crate::worker::workers::Workers;
@@ -106,23 +104,13 @@ async fn claim_in_store(
     let mut fenced = StoreError::Full;
     for _ in 0..MAX_ATTEMPTS {
         shard.borrow().check_latest(&negotiated.client_id, grant.epoch)?;
-        let (step, submitted) = {
-            let mut shard = shard.borrow_mut();
-            let step = shard.begin_store_claim(negotiated, grant.epoch, is_clean);
-            let ClaimStep::Claim(step) = step else { return Ok(None) };
-            (step, shard.when_submitted())
-        };
-        if let Some(submitted) = submitted {
-            let _ = submitted.await; // earlier changes must reach the store first; cannot fail while this task runs
-        }
+        let step = shard.borrow_mut().begin_store_claim(&negotiated.client_id, grant.epoch, is_clean);
+        let Some(step) = step else { return Ok(None) };
+        resume::await_submitted(shard).await; // earlier changes must reach the store first
         match store.claim(step).await {
-            Ok(claimed) => {
-                let has_ended = claimed.record.as_ref().is_some_and(has_ended);
-                if !has_ended {
-                    return Ok(Some(claimed));
-                }
-                is_clean = true; // the session expired while no node had it
-            }
+            // The session expired while no node had it.
+            Ok(claimed) if claimed.record.as_ref().is_some_and(has_ended) => is_clean = true,
+            Ok(claimed) => return Ok(Some(claimed)),
             Err(StoreError::Fenced { stored }) => {
                 fenced = StoreError::Fenced { stored };
                 shard.borrow_mut().drop_fenced_copy(&negotiated.client_id, grant.epoch);
@@ -150,43 +138,28 @@ pub(crate) async fn await_routes(shard: &Handle, version: u64) -> bool {
     known.await == Ok(Outcome::Done)
 }
 
-/// Takes over a session of a failed node, unless its client has connected or is connecting here. `done` reports whether
+/// Takes over a session of a failed node, unless its client has connected or is connecting here. Returns whether
 /// the failed node no longer owns the session. Otherwise that node may return and resume it, so its messages must still
 /// be kept for it.
-pub(crate) async fn adopt(shard: Handle, head: SessionHead, done: oneshot::Sender<bool>) {
-    let store = shard.borrow().shared().store.clone();
-    let is_settled = match store {
-        Some(store) => try_adopt(&shard, &store, &head).await,
-        None => true,
-    };
-    let _ = done.send(is_settled); // the caller may have stopped
-}
-
-async fn try_adopt(shard: &Handle, store: &Store, head: &SessionHead) -> bool {
+pub(crate) async fn adopt(shard: Handle, head: SessionHead) -> bool {
+    let Some(store) = shard.borrow().shared().store.clone() else { return true };
     let client_id: Arc<str> = (*head.client_id).into();
     let Some(record) = &head.record else { return true };
     let is_over = has_ended(record) && record.will.is_none();
     if is_over || !shard.borrow().lacks_session(&client_id) {
         return true;
     }
-    match orphan_state(store, head).await {
+    match orphan_state(&store, &head).await {
         OrphanState::Orphan => {}
         OrphanState::Changed => return false,
         OrphanState::Taken => return true,
     }
-    let claim = Claim {
-        client_id: client_id.clone(),
-        holder: holder_of(&records::identity(record.principal.clone(), record.ip).principal),
-        needs_registrar: false,
-        is_orphan: true,
-        clean_start: false,
-        session_expiry: record.expiry,
-        known: Epoch(head.epoch),
-    };
-    let (claiming, granted) = ActiveClaim::request(shard, claim, ClaimKind::Adoption).await;
+    let owned = Owned { client_id: client_id.clone(), epoch: Epoch(head.epoch), holder: Workers::holder(record) };
+    let claim = Claim { is_orphan: true, ..plain_claim(owned, record.expiry) };
+    let (claiming, granted) = ActiveClaim::request(&shard, claim, ClaimKind::Adoption).await;
     let granted = granted.ok().map(|grant| grant.epoch);
     let is_settled = match granted {
-        Some(epoch) => take_orphan(shard, store, &client_id, epoch, Epoch(head.epoch)).await,
+        Some(epoch) => take_orphan(&shard, &store, &client_id, epoch, Epoch(head.epoch)).await,
         None => false, // a live node owns it, which the store must show first
     };
     if let Err(loss) = claiming.end(granted) {
@@ -219,14 +192,7 @@ async fn take_orphan(shard: &Handle, store: &Store, client_id: &Arc<str>, epoch:
     if !shard.borrow().lacks_session(client_id) {
         return true;
     }
-    let node = shard.borrow().shared().node.clone();
-    let claim = store::Claim {
-        client_id: (&**client_id).into(),
-        epoch: epoch.0,
-        node: (&*node).into(),
-        is_clean: false,
-        held: None,
-    };
+    let claim = shard.borrow().shared().store_claim(client_id, epoch, false);
     let claimed = match store.claim(claim).await {
         Ok(claimed) => claimed,
         Err(error) => {

@@ -54,23 +54,18 @@ pub(crate) async fn prepare_store(
     negotiated: &Negotiated,
     grant: &Grant,
 ) -> Result<Option<Sid>, StoreError> {
-    match store {
-        Some(store) => {
-            let place = resume::prepare(shard, store, negotiated, grant.epoch).await?;
-            // Messages that came late could not be sorted while the bodies of others were only in the store.
-            let has_arrived = |it: &Shard| {
-                it.sessions()
-                    .find(&negotiated.client_id)
-                    .is_some_and(|slot| it.arrivals().at(it.sessions(), slot).is_some())
-            };
-            if !negotiated.clean_start && has_arrived(&shard.borrow()) {
-                resume::load_all(shard, store, negotiated).await?;
-                shard.borrow_mut().sort_loaded(&negotiated.client_id);
-            }
-            Ok(place)
-        }
-        None => Ok(None),
+    let Some(store) = store else { return Ok(None) };
+    let place = resume::prepare(shard, store, negotiated, grant.epoch).await?;
+    // Messages that came late could not be sorted while the bodies of others were only in the store.
+    let has_arrived = |it: &Shard| {
+        let slot = it.sessions().find(&negotiated.client_id);
+        slot.is_some_and(|slot| it.arrivals().at(it.sessions(), slot).is_some())
+    };
+    if !negotiated.clean_start && has_arrived(&shard.borrow()) {
+        resume::load_all(shard, store, negotiated).await?;
+        shard.borrow_mut().sort_loaded(&negotiated.client_id);
     }
+    Ok(place)
 }
 
 /// Registers a transfer, and ends its registration when dropped.
@@ -198,10 +193,8 @@ impl Fetcher {
 
     /// The node with the latest session. With replicas, every member has to answer.
     pub(crate) async fn find_latest(&self) -> SearchResult {
-        let (cluster, needs_all) = {
-            let shard = self.shard.borrow();
-            (shard.shared().cluster.clone(), shard.service().is_replicated())
-        };
+        let cluster = self.shard.borrow().shared().cluster.clone();
+        let needs_all = self.shard.borrow().service().is_replicated();
         let head = Fetch { is_head: true, ..self.new_fetch(Fetch::NO_MESSAGE) };
         let mut asked = JoinSet::new();
         for node in cluster.others() {

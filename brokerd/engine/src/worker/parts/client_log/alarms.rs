@@ -15,6 +15,11 @@ const MAX_NAME_CHARS: usize = 100;
 const NO_USER: &str = "no user name";
 
 impl ClientLog<'_> {
+    /// Reports a problem of one client, with the command that shows this client.
+    fn report_client(&self, kind: Repeated, id: &str, describe: impl Fn() -> Description) {
+        self.repeats.note(kind, truncate(id), Instant::now(), || (describe(), show_command(id)));
+    }
+
     pub(crate) fn report_wrong_login(&self, caller: ClientInfo<'_>, reason: &str) {
         let ClientInfo { listener, peer, client, user, .. } = caller;
         let from = listener.peername(peer);
@@ -67,15 +72,13 @@ impl ClientLog<'_> {
         let Some(entry) = self.sessions.at(slot) else { return };
         let Some(conn) = &entry.conn else { return };
         let id = entry.session.client_id();
-        let told = || {
+        self.report_client(Repeated::Takeover, id, || {
             let from = conn.connected.peername();
-            let what = Description::new(
+            Description::new(
                 format!("two clients use the client id `{}` and disconnect each other", truncate(id)),
                 format!("The last one disconnected was at {from}. Give each client its own id."),
-            );
-            (what, show_command(id))
-        };
-        self.repeats.note(Repeated::Takeover, truncate(id), Instant::now(), told);
+            )
+        });
     }
 
     pub(crate) fn report_denied(&self, slot: u32, action: Action<'_>, qos: mqtt::Qos, retain: bool) {
@@ -103,17 +106,15 @@ impl ClientLog<'_> {
         // A bridge has alarms of its own.
         let Some(entry) = self.sessions.get(session).filter(|entry| !entry.is_bridge()) else { return };
         let id = entry.session.client_id();
-        let told = || {
+        self.report_client(Repeated::Lost, id, || {
             let why = if entry.conn.is_some() { "reads too slowly" } else { "is offline" };
             let limit = self.queue_limit(session.slot);
-            let what = Description::new(
+            Description::new(
                 format!("client `{}` is losing messages: it {why}, and its queue is full", truncate(id)),
                 format!("Check the client, or raise the limit ({limit})."),
             )
-            .field("queued_messages", entry.session.depths().2);
-            (what, show_command(id))
-        };
-        self.repeats.note(Repeated::Lost, truncate(id), Instant::now(), told);
+            .field("queued_messages", entry.session.depths().2)
+        });
     }
 
     /// A connected client hardly reads, and its queue is half full.
@@ -121,18 +122,16 @@ impl ClientLog<'_> {
         let Some(entry) = self.sessions.at(slot) else { return };
         let Some(conn) = &entry.conn else { return };
         let id = entry.session.client_id();
-        let told = || {
+        self.report_client(Repeated::Slow, id, || {
             let (from, waiting) = (conn.connected.peername(), entry.session.depths().2);
-            let what = Description::new(
+            Description::new(
                 format!("client `{}` at {from} reads its messages too slowly", truncate(id)),
                 "The broker drops messages once its queue is full (persistence.queue_depth, queue_bytes). Check the \
                  client and its network, or run `brokerctl clients kick`, which also deletes its session with these \
                  messages.",
             )
-            .field("queued_messages", waiting);
-            (what, show_command(id))
-        };
-        self.repeats.note(Repeated::Slow, truncate(id), Instant::now(), told);
+            .field("queued_messages", waiting)
+        });
     }
 
     /// A client's request exceeded a limit. `limit_texts` supplies the text.
@@ -166,19 +165,17 @@ impl ClientLog<'_> {
     pub(crate) fn report_flood(&self, slot: u32) {
         let Some(entry) = self.sessions.at(slot) else { return };
         let id = entry.session.client_id();
-        let told = || {
+        self.report_client(Repeated::Flood, id, || {
             let connected = |connected: &Connected| (connected.peername(), connected.through().id());
             let (from, listener) = entry.conn.as_ref().map(|conn| connected(&conn.connected)).unwrap_or_default();
-            let what = Description::new(
+            Description::new(
                 format!("client `{}` at {from} sends faster than the broker reads from it", truncate(id)),
                 format!(
                     "Limit such clients with `messages_rate` of listener {listener}, or disconnect this one with \
                      `brokerctl clients kick`, which also deletes its session."
                 ),
-            );
-            (what, show_command(id))
-        };
-        self.repeats.note(Repeated::Flood, truncate(id), Instant::now(), told);
+            )
+        });
     }
 }
 

@@ -49,20 +49,7 @@ impl Arrivals {
     }
 
     pub(crate) fn begin(&mut self, session: SessionHandle, last_moved_seq: u64, serials: u32, is_collecting: bool) {
-        let (seen, watermarks, collected) = (DuplicateFilter::default(), Watermarks::default(), Vec::new());
-        self.recent.insert(
-            session,
-            Arrival {
-                last_moved_seq,
-                serials,
-                seen,
-                watermarks,
-                is_collecting,
-                collected,
-                is_queue_seen: false,
-                unreachable: BTreeSet::new(),
-            },
-        );
+        self.recent.insert(session, Arrival { last_moved_seq, serials, is_collecting, ..Arrival::default() });
     }
 
     pub(crate) fn end(&mut self, session: SessionHandle) {
@@ -176,7 +163,7 @@ impl Arrivals {
     }
 }
 
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(crate) struct Arrival {
     /// Queue numbers above this one were assigned on this node.
     last_moved_seq: u64,

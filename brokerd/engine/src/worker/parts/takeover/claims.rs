@@ -5,8 +5,10 @@ use std::collections::VecDeque;
 use std::sync::{Arc, LazyLock};
 
 use brokerd_access::auth::Principal;
-use brokerd_base::registry::{Epoch, Holder, Owned};
+use brokerd_base::registry::{Claim, Epoch, Holder, Owned};
 use platform::hash::HashMap;
+
+use crate::worker::sessions::entry::Entry;
 
 #[derive(Debug, Default)]
 pub(crate) struct PendingClaims {
@@ -110,6 +112,24 @@ pub(crate) fn holder_of(principal: &Principal) -> Holder {
     match principal {
         Principal::Anonymous => *ANONYMOUS,
         Principal::User(name) => Holder::of(&format!("user/{name}")),
+    }
+}
+
+pub(crate) fn to_owned_id(entry: &Entry) -> Owned {
+    let holder = holder_of(&entry.identity.principal);
+    Owned { client_id: entry.session.client_id().clone(), epoch: entry.epoch, holder }
+}
+
+/// A claim with none of its flags set. `epoch` is the highest one of the id that this node knows.
+pub(crate) fn plain_claim(Owned { client_id, epoch, holder }: Owned, session_expiry: u32) -> Claim {
+    Claim {
+        client_id,
+        holder,
+        needs_registrar: false,
+        is_orphan: false,
+        clean_start: false,
+        session_expiry,
+        known: epoch,
     }
 }
 

@@ -21,6 +21,7 @@ pub(crate) enum Attempt {
     Failed,
 }
 
+#[derive(Default)]
 pub(crate) struct ConnectQueue {
     /// Held by the first task in the queue. The other tasks wait for it in order, and use no CPU time.
     head: Arc<Mutex<()>>,
@@ -33,7 +34,7 @@ pub(crate) struct ConnectQueue {
 impl ConnectQueue {
     pub(crate) fn new(workers: usize) -> Self {
         let max = (MAX_PER_NODE / workers).max(4 * MIN_LIMIT);
-        Self { head: Arc::default(), attempt_ended: Arc::default(), in_progress: 0, limit: max, max }
+        Self { limit: max, max, ..Self::default() }
     }
 
     /// The lock of the first task in the queue, and the notification that wakes it.

@@ -30,6 +30,7 @@ const MAX_FETCHERS: usize = 8;
 /// The maximum number of unfinished transfers to remember. Their clients try again.
 const MAX_UNFINISHED: usize = 1024;
 
+#[derive(Default)]
 pub(crate) struct Takeovers {
     /// Claims for connecting clients, and for sessions that another node offers.
     pending: PendingClaims,
@@ -60,7 +61,7 @@ pub(crate) struct UnfinishedMove {
 }
 
 /// A session that another node owns now.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 struct Departure {
     since: Time,
     /// When the new owner last requested a page.
@@ -77,19 +78,7 @@ struct Departure {
 
 impl Takeovers {
     pub(crate) fn new(workers: usize) -> Self {
-        Self {
-            pending: PendingClaims::default(),
-            adopting: PendingClaims::default(),
-            connect_queue: ConnectQueue::new(workers),
-            unanswered: HashMap::default(),
-
-            incoming: HashMap::default(),
-            departures: HashMap::default(),
-            unfinished: HashMap::default(),
-            unclaimed: Vec::new(),
-            is_resolving: false,
-            late: LateMessages::default(),
-        }
+        Self { connect_queue: ConnectQueue::new(workers), ..Self::default() }
     }
 
     pub(crate) const fn connect_queue(&mut self) -> &mut ConnectQueue {
@@ -164,10 +153,7 @@ impl Takeovers {
     }
 
     pub(crate) fn begin_departure(&mut self, client_id: &Arc<str>, now: Time) {
-        let (last_fetch, fetchers, is_confirmed, record) = (None, Vec::new(), false, Bytes::new());
-        let leaving =
-            Departure { since: now, last_fetch, fetchers, search_epoch: Epoch::default(), is_confirmed, record };
-        self.departures.insert(client_id.clone(), leaving);
+        self.departures.insert(client_id.clone(), Departure { since: now, ..Departure::default() });
     }
 
     /// Records a request for a page. Returns the milliseconds since the departure began. A request with `is_drained`

@@ -10,21 +10,12 @@ use brokerd_base::registry::{Boxed, Deletion, Fetch, Fetched, Owned, exclusive_f
 use tokio::sync::oneshot;
 
 use crate::worker::mailbox::command::Task;
-use crate::worker::parts::takeover::claims::holder_of;
-use crate::worker::sessions::entry::Entry;
+use crate::worker::parts::takeover::claims::to_owned_id;
 use crate::worker::shard::Shard;
 use crate::worker::workers::Workers;
 
 /// How many workers process their parts of a batch at a time. Each has open requests, and a link limits these.
 const MAX_CONCURRENT_WORKERS: usize = 4;
-
-pub(crate) fn to_owned_id(entry: &Entry) -> Owned {
-    Owned {
-        client_id: entry.session.client_id().clone(),
-        epoch: entry.epoch,
-        holder: holder_of(&entry.identity.principal),
-    }
-}
 
 /// Runs a task for the part of each worker, and returns the results in the order of `items`. A task outlives its caller.
 async fn run_per_worker<I: Send + 'static, T: Clone + Send + 'static>(
@@ -57,13 +48,8 @@ async fn run_per_worker<I: Send + 'static, T: Clone + Send + 'static>(
 
 impl Sessions for Workers {
     fn take(&self, from: String, sessions: Vec<Owned>) -> Boxed<'_, Vec<Moved>> {
-        Box::pin(run_per_worker(
-            self,
-            sessions,
-            |one| &one.client_id,
-            Moved::Unknown,
-            move |part, done| Task::TakeBatch(from.clone(), part, done),
-        ))
+        let task = move |part, done| Task::TakeBatch(from.clone(), part, done);
+        Box::pin(run_per_worker(self, sessions, |one| &one.client_id, Moved::Unknown, task))
     }
 
     fn pages(&self, fetches: Vec<Fetch>) -> Boxed<'_, Vec<Fetched>> {
@@ -86,7 +72,7 @@ impl Workers {
         let mut found: Vec<Owned> =
             ids.extract_if(.., |id| exclusive_filter(id).is_some()).filter_map(exclusive).collect();
         let find = |shard: &mut Shard, ids: Vec<Arc<str>>| -> Vec<Owned> {
-            ids.iter().filter_map(|id| shard.sessions().at(shard.sessions().find(id)?)).map(to_owned_id).collect()
+            ids.iter().filter_map(|id| shard.sessions().by_id(id)).map(to_owned_id).collect()
         };
         if !ids.is_empty() {
             found.extend(self.call_sharded(ids, |id| id, find).await.into_iter().flatten());

@@ -6,9 +6,9 @@ use brokerd_base::registry::batch::{MAX_SESSIONS, Moved};
 use brokerd_base::registry::{Deletion, MovingPage, Owned};
 
 use crate::worker::handle::Handle;
+use crate::worker::parts::takeover::claims::to_owned_id;
 use crate::worker::sessions::entry::Entry;
 use crate::worker::shard::Shard;
-use crate::worker::transfer::batch::to_owned_id;
 use crate::worker::transfer::serve;
 use crate::worker::workers::{Cursor, Workers};
 

@@ -152,13 +152,7 @@ impl BatchMove {
     /// Stores the sessions without their records, and subscribes them. Returns the version of their routes.
     async fn build(&mut self, pages: Vec<(Owned, MovingPage)>) -> Option<u64> {
         let (shard, shared) = (self.shard.clone(), self.shard.borrow().shared().clone());
-        let claim = |(one, _): &(Owned, MovingPage)| store::Claim {
-            client_id: (*one.client_id).into(),
-            epoch: one.epoch.0,
-            node: (*shared.node).into(),
-            is_clean: true,
-            held: None,
-        };
+        let claim = |(one, _): &(Owned, MovingPage)| shared.store_claim(&one.client_id, one.epoch, true);
         let sids: Vec<Sid> = match &shared.store {
             Some(store) => store.claim_many(pages.iter().map(claim).collect()).await.ok()?,
             None => Vec::new(),
