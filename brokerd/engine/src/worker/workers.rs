@@ -33,6 +33,13 @@ pub struct Cursor {
     pub place: u32,
 }
 
+impl Cursor {
+    /// The registry passes a cursor as one number.
+    pub(crate) fn from_number(number: u64) -> Self {
+        Self { worker: u16::try_from(number >> 32).unwrap_or(u16::MAX), place: number as u32 }
+    }
+}
+
 /// A handle to all workers. Cheap to clone.
 #[derive(Clone)]
 pub struct Workers {
@@ -83,9 +90,7 @@ impl Workers {
 
     /// Completes when all workers run the current rules. The bridges of these rules must have their sessions.
     pub async fn follow_rules(&self) {
-        for worker in self.worker_ids() {
-            self.call(worker, Shard::reload_rules).await;
-        }
+        self.call_each(Shard::reload_rules).await;
     }
 
     #[must_use]
@@ -144,6 +149,18 @@ impl Workers {
         };
         self.mailboxes.get(worker).post(Mail::Call(Box::new(ask)));
         answer
+    }
+
+    /// Runs a step on one worker after the other. Those that have ended give no result.
+    pub(crate) async fn call_each<T: Send + 'static>(
+        &self,
+        step: impl FnOnce(&mut Shard) -> T + Clone + Send + 'static,
+    ) -> Vec<T> {
+        let mut results = Vec::new();
+        for worker in self.worker_ids() {
+            results.extend(self.call(worker, step.clone()).await);
+        }
+        results
     }
 
     /// Runs a step on all workers at once. Those that have ended give no result.

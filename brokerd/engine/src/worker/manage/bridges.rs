@@ -7,7 +7,9 @@ use mqtt::{Message, PacketId, Receipt};
 
 use crate::worker::journal::records;
 use crate::worker::parts::intake::EchoCheck;
+use crate::worker::sessions::entry::Entry;
 use crate::worker::shard::Shard;
+use crate::worker::shared::Shared;
 use crate::worker::workers::Workers;
 
 /// How many messages a lookahead visits in one turn.
@@ -36,24 +38,22 @@ impl Workers {
     }
 
     pub async fn bridge_queue(&self, session: &str) -> Option<BridgeQueue> {
-        let count = |shard: &mut Shard, slot: u32| {
-            let entry = shard.sessions().at(slot)?;
+        let count = |entry: &Entry, _: &Shared| {
             let (in_flight, _, queued, bytes) = entry.session.depths();
             let (dropped, is_replaying) = (entry.history.dropped(), !entry.replays.is_empty());
-            Some(BridgeQueue { waiting: (in_flight + queued) as u64, bytes: bytes as u64, dropped, is_replaying })
+            BridgeQueue { waiting: (in_flight + queued) as u64, bytes: bytes as u64, dropped, is_replaying }
         };
-        self.with_session(session, count).await?
+        self.with_entry(session, count).await
     }
 
     /// When the first waiting message entered the queue, in milliseconds since 1970. May read from the store.
     pub async fn oldest_waiting(&self, session: &str) -> Option<u64> {
         let at = |delivery: &Delivery| Receipt::of(&delivery.subscription_ids).map(|receipt| receipt.at);
-        let first = move |shard: &mut Shard, slot: u32| {
-            let entry = shard.sessions().at(slot)?;
+        let first = move |entry: &Entry, shared: &Shared| {
             let (seq, _, body) = entry.session.waiting(0).next()?;
-            Some(body.map(at).ok_or_else(|| (shard.shared().store.clone(), entry.sid(), seq, shard.shared().clock())))
+            Some(body.map(at).ok_or_else(|| (shared.store.clone(), entry.sid(), seq, shared.clock())))
         };
-        match self.with_session(session, first).await?? {
+        match self.with_entry(session, first).await?? {
             Ok(at) => at,
             Err((store, sid, seq, clock)) => {
                 let page = store?.fetch(sid?, seq.saturating_sub(1), 1, 1).await.ok()?;
@@ -69,7 +69,7 @@ impl Workers {
         loop {
             let (rank, client_id) = (rank.clone(), session.to_owned());
             let search = move |shard: &mut Shard| {
-                let entry = shard.sessions().at(shard.sessions().find(&client_id)?)?;
+                let entry = shard.sessions().by_id(&client_id)?;
                 let (mut seen, mut best): (usize, Option<(u32, &Delivery)>) = (0, None);
                 for (_, id, body) in entry.session.waiting(from).take(MESSAGES_PER_TURN) {
                     seen += 1;
@@ -101,8 +101,7 @@ impl Workers {
 
     /// The QoS 2 messages of a session that wait for PUBREL.
     pub async fn unreleased(&self, session: &str) -> Vec<PacketId> {
-        let ids = |shard: &mut Shard, slot: u32| Some(shard.sessions().at(slot)?.session.unreleased().collect());
-        self.with_session(session, ids).await.flatten().unwrap_or_default()
+        self.with_entry(session, |entry, _| entry.session.unreleased().collect()).await.unwrap_or_default()
     }
 
     /// Disconnects all clients, but no bridge (MQTT 5: 0x8B). The bridges can then pass on the wills and the last

@@ -2,30 +2,30 @@
 
 use std::sync::Arc;
 
-use crate::worker::manage::query::{client_view, subscription_views};
+use crate::worker::manage::query::{SESSIONS_PER_TURN, client_view, subscription_views};
 use crate::worker::manage::view::{ClientView, SubscriptionView};
 use crate::worker::sessions::entry::Entry;
 use crate::worker::shard::Shard;
 use crate::worker::shared::Shared;
 use crate::worker::workers::Workers;
 
-const IDS_PER_TURN: usize = 4096;
-
 /// A row, and the index of its client in the request.
 pub type IndexedRow<T> = (usize, T);
 
 impl Workers {
     pub async fn client_ids(&self) -> Vec<Arc<str>> {
-        let (mut ids, mut from) = (Vec::new(), None);
-        loop {
-            let row = |entry: &Entry, _: &Shared, rows: &mut Vec<_>| rows.push(entry.session.client_id().clone());
-            let (page, next) = self.client_page(from, IDS_PER_TURN, row).await;
-            ids.extend(page);
-            if next.is_none() {
-                return ids;
+        self.all_client_ids(false).await
+    }
+
+    pub(crate) async fn all_client_ids(&self, with_bridges: bool) -> Vec<Arc<str>> {
+        let row = move |entry: &Entry, _: &Shared, rows: &mut Vec<_>| {
+            if with_bridges || !entry.is_bridge() {
+                rows.push(entry.session.client_id().clone());
             }
-            from = next;
-        }
+        };
+        let mut ids = Vec::new();
+        self.for_each_page(row, |page| ids.extend(page)).await;
+        ids
     }
 
     /// The first `count` client ids in order. Copies only these.
@@ -39,7 +39,7 @@ impl Workers {
                     rows.push(client_id.clone());
                 }
             };
-            let (page, next) = self.client_page(from, IDS_PER_TURN, row).await;
+            let (page, next) = self.client_page(from, SESSIONS_PER_TURN, row).await;
             if !page.is_empty() {
                 first.extend(page);
                 first.sort_unstable();
@@ -98,8 +98,7 @@ impl Workers {
             let look = move |shard: &mut Shard| {
                 let mut rows = Vec::new();
                 for (place, client_id) in own {
-                    let slot = shard.sessions().find(&client_id);
-                    if let Some(entry) = slot.and_then(|slot| shard.sessions().at(slot)) {
+                    if let Some(entry) = shard.sessions().by_id(&client_id) {
                         rows.extend(rows_of(place, entry, shard.shared()).into_iter().map(|row| (place, row)));
                     }
                     // The first `limit` rows overall are among the first `limit` of each worker.

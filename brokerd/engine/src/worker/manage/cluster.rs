@@ -15,8 +15,9 @@ use crate::transport::StdSocket;
 use crate::worker::mailbox::command::{Command, Task};
 use crate::worker::mailbox::new_connections::Accepted;
 use crate::worker::mailbox::{Mail, Mailbox};
+use crate::worker::parts::takeover::claims::to_owned_id;
 use crate::worker::shard::{Shard, wills};
-use crate::worker::workers::{POLL_INTERVAL, Workers};
+use crate::worker::workers::{Cursor, POLL_INTERVAL, Workers};
 
 impl Clients for Workers {
     fn run(&self, accepting: Boxed<'static, ()>) {
@@ -28,21 +29,30 @@ impl Clients for Workers {
     }
 
     fn send_cut_off_away(&self) -> Boxed<'_, ()> {
-        Box::pin(async {
-            for worker in self.worker_ids() {
-                let _ = self.call(worker, Shard::close_stopped_listeners).await; // a worker that has ended has no clients
-            }
-        })
+        Box::pin(async { drop(self.call_each(Shard::close_stopped_listeners).await) })
     }
 
     fn close_revoked(&self) -> Boxed<'_, u64> {
-        Box::pin(self.close_revoked_connections())
+        Box::pin(self.close_by_page(Shard::close_revoked_page))
     }
 }
 
 impl LocalSessions for Workers {
     fn superseded(&self, client_id: &Arc<str>, loss: Loss) -> Boxed<'_, ()> {
-        self.supersede(client_id, loss)
+        if let Some(filter) = exclusive_filter(client_id) {
+            if let Some(loser) = self.exclusives.supersede(client_id, loss.epoch) {
+                let mailbox = self.mailboxes.get(self.worker_of(&loser));
+                mailbox.send(Command::ExclusiveLost { client_id: loser, filter: filter.to_owned() });
+            }
+            return Box::pin(std::future::ready(()));
+        }
+        let (done, is_done) = oneshot::channel();
+        self.mailboxes.get(self.worker_of(client_id)).post(Mail::Superseded(client_id.clone(), loss, done));
+        if loss.is_awaited || self.is_store_shared.load(Ordering::Relaxed) {
+            Box::pin(async { drop(is_done.await) }) // a worker that has ended has disconnected its clients
+        } else {
+            Box::pin(std::future::ready(()))
+        }
     }
 
     fn relayed(&self, relayed: Relayed) -> Boxed<'_, RelayResult> {
@@ -53,12 +63,17 @@ impl LocalSessions for Workers {
         Box::pin(self.rematch_all(messages))
     }
 
+    /// Afterwards, all routed messages are in the queues to workers and peers.
     fn end_turns(&self) -> Boxed<'_, ()> {
-        Box::pin(self.end_all_turns())
+        Box::pin(async { drop(self.call_each(Shard::flush).await) })
     }
 
     fn may_have(&self, client_id: &Arc<str>) -> Boxed<'_, bool> {
-        Box::pin(self.knows_session(client_id.clone()))
+        let (worker, client_id) = (self.worker_of(client_id), client_id.clone());
+        let knows = move |shard: &mut Shard| {
+            shard.sessions().find(&client_id).is_some() || shard.takeovers().pending().has(&client_id)
+        };
+        Box::pin(async move { self.call(worker, knows).await == Some(true) })
     }
 
     fn let_go(&self, client_id: &Arc<str>, epoch: Epoch) -> Boxed<'_, ()> {
@@ -98,7 +113,10 @@ impl LocalSessions for Workers {
         Box::pin(async move {
             match exclusive_filter(&client_id) {
                 Some(_) => self.exclusives.owner(&client_id),
-                None => self.session_owner(&client_id).await,
+                None => {
+                    let owned = self.with_entry(&client_id, |entry, _| to_owned_id(entry)).await?;
+                    Some((owned.epoch, owned.holder))
+                }
             }
         })
     }
@@ -132,8 +150,7 @@ impl Workers {
     }
 
     pub(crate) async fn wills_page(&self, cursor: u64, limit: usize) -> WillPage {
-        let worker = u16::try_from(cursor >> 32).unwrap_or(u16::MAX);
-        let place = u32::try_from(cursor & u64::from(u32::MAX)).unwrap_or(u32::MAX);
+        let Cursor { worker, place } = Cursor::from_number(cursor);
         if usize::from(worker) >= self.mailboxes.iter().len() {
             return (Vec::new(), None);
         }
@@ -162,41 +179,8 @@ impl Workers {
         }
     }
 
-    pub(crate) fn supersede(&self, client_id: &Arc<str>, loss: Loss) -> Boxed<'_, ()> {
-        if let Some(filter) = exclusive_filter(client_id) {
-            if let Some(loser) = self.exclusives.supersede(client_id, loss.epoch) {
-                let mailbox = self.mailboxes.get(self.worker_of(&loser));
-                mailbox.send(Command::ExclusiveLost { client_id: loser, filter: filter.to_owned() });
-            }
-            return Box::pin(std::future::ready(()));
-        }
-        let (done, is_done) = oneshot::channel();
-        let worker = self.mailboxes.worker_of(client_id);
-        self.mailboxes.get(worker).post(Mail::Superseded(client_id.clone(), loss, done));
-        if loss.is_awaited || self.is_store_shared.load(Ordering::Relaxed) {
-            Box::pin(async { drop(is_done.await) }) // a worker that has ended has disconnected its clients
-        } else {
-            Box::pin(std::future::ready(()))
-        }
-    }
-
-    /// Ends the current turn of every worker, so that all routed messages are in the queues to workers and peers.
-    pub(crate) async fn end_all_turns(&self) {
-        for worker in self.worker_ids() {
-            let _ = self.call(worker, Shard::flush).await; // a worker that has ended has no messages
-        }
-    }
-
-    pub(crate) async fn knows_session(&self, client_id: Arc<str>) -> bool {
-        let worker = self.mailboxes.worker_of(&client_id);
-        let knows = move |shard: &mut Shard| {
-            shard.sessions().find(&client_id).is_some() || shard.takeovers().pending().has(&client_id)
-        };
-        self.call(worker, knows).await == Some(true)
-    }
-
     pub(crate) async fn await_departure(&self, client_id: Arc<str>, epoch: Epoch) {
-        self.end_all_turns().await;
+        self.call_each(Shard::flush).await;
         let worker = self.mailboxes.worker_of(&client_id);
         let mut last = None;
         loop {

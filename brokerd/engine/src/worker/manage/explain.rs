@@ -88,7 +88,6 @@ impl Workers {
 
     /// The recent refusals of a client, the oldest first.
     pub async fn refusals(&self, client_id: &str) -> Vec<RefusedRequest> {
-        let read = |shard: &mut Shard, slot| shard.sessions().at(slot).map(|entry| entry.history.refusals().to_vec());
-        self.with_session(client_id, read).await.flatten().unwrap_or_default()
+        self.with_entry(client_id, |entry, _| entry.history.refusals().to_vec()).await.unwrap_or_default()
     }
 }

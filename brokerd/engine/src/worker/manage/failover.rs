@@ -91,8 +91,7 @@ impl Workers {
     pub async fn concede(&self, losers: Vec<Candidate>, counts_loss: bool) {
         let concede = move |shard: &mut Shard, losers: Vec<Candidate>| {
             for Candidate { client_id, epoch, .. } in losers {
-                let has_lost = |slot: &u32| shard.sessions().at(*slot).is_some_and(|entry| entry.epoch == epoch);
-                if let Some(slot) = shard.sessions().find(&client_id).filter(has_lost) {
+                if let Some(slot) = shard.sessions().find_if(&client_id, |entry| entry.epoch == epoch) {
                     shard.drop_superseded(slot, counts_loss);
                 }
             }
@@ -110,10 +109,9 @@ impl Workers {
     pub async fn groups(&self, messages: Vec<SharedMessage>) -> Vec<Vec<Arc<str>>> {
         let list = move |shard: &mut Shard| {
             let groups = |message: &SharedMessage| {
-                let (terms, mut chosen) = (
-                    Selection { topic: message.topic(), key: 0, peers: shard.shared().forward.up(), here: true },
-                    Vec::new(),
-                );
+                let terms =
+                    Selection { topic: message.topic(), key: 0, peers: shard.shared().forward.up(), here: true };
+                let mut chosen = Vec::new();
                 shard.shared().index.groups().choose(&terms, &mut chosen);
                 chosen.into_iter().map(|chosen| chosen.group).collect()
             };

@@ -11,8 +11,6 @@ use crate::worker::shard::Shard;
 use crate::worker::shared::Shared;
 use crate::worker::workers::{POLL_INTERVAL, Workers};
 
-const PAGE_SIZE: usize = 4096;
-
 /// While this value exists, the workers accept no CONNECT, read no client and run no timer. So no message, will or delayed
 /// message can miss a session or rule that is not loaded yet.
 #[must_use]
@@ -36,16 +34,7 @@ impl Workers {
             tokio::time::sleep(POLL_INTERVAL).await; // each CONNECT has its own deadline
         }
         self.call_all(Shard::stop_reading).await;
-        let (mut client_ids, mut from) = (Vec::new(), None);
-        loop {
-            let row = |entry: &Entry, _: &Shared, rows: &mut Vec<_>| rows.push(entry.session.client_id().clone());
-            let (page, next) = self.session_page(from, PAGE_SIZE, row).await;
-            client_ids.extend(page);
-            if next.is_none() {
-                return (pause, client_ids);
-            }
-            from = next;
-        }
+        (pause, self.all_client_ids(true).await)
     }
 
     /// Publishes `disconnected` for the restored sessions that had a connection, without waiting for their clients.
@@ -60,14 +49,13 @@ impl Workers {
     /// session is not a successor: it belongs to another user, or began with a clean start.
     pub async fn merge_subscriptions(&self, record: SessionRecord) -> bool {
         let SessionRecord { client_id, principal, mut subscriptions, .. } = record;
-        let missing = move |shard: &mut Shard, slot: u32| {
-            let entry = shard.sessions().at(slot)?;
+        let missing = move |entry: &Entry, _: &Shared| {
             let present: platform::hash::HashSet<_> = entry.session.subscriptions().map(|it| &it.filter).collect();
             // The configuration decides on the subscriptions of a bridge.
             subscriptions.retain(|granted| !entry.is_bridge() && !present.contains(&granted.filter));
             (!entry.clean_start && records::principal(&entry.identity) == principal).then_some(subscriptions)
         };
-        let Some(missing) = self.with_session(&client_id, missing).await.flatten() else { return false };
+        let Some(missing) = self.with_entry(&client_id, missing).await.flatten() else { return false };
         for Granted { filter, options, .. } in missing {
             self.add_subscription(&client_id, filter.to_string(), options.qos as u8, true).await; // logs and counts a refusal
         }

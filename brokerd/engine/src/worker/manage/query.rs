@@ -4,17 +4,19 @@
 use std::sync::Arc;
 
 use brokerd_base::metrics::Metric;
-use brokerd_base::registry::{Epoch, Holder, Owned, OwnedPage};
+use brokerd_base::registry::OwnedPage;
 
 use crate::listener::Connected;
 use crate::worker::manage::view::{ClientView, Count, SubscriptionView};
-use crate::worker::parts::takeover::claims::holder_of;
+use crate::worker::parts::takeover::claims::to_owned_id;
 use crate::worker::sessions::entry::Entry;
 use crate::worker::sessions::history::{History, LastConnection};
 use crate::worker::settings::custom_queues::DEAD_LETTERS;
 use crate::worker::shard::Shard;
 use crate::worker::shared::Shared;
 use crate::worker::workers::{Cursor, Page, Workers};
+
+pub(crate) const SESSIONS_PER_TURN: usize = 4096;
 
 impl Workers {
     pub async fn clients(&self, from: Option<Cursor>, limit: usize) -> Page<ClientView> {
@@ -80,16 +82,26 @@ impl Workers {
         (rows, next)
     }
 
+    /// Passes the rows of all sessions to `take`, a page at a time.
+    pub(crate) async fn for_each_page<T: Send + 'static>(
+        &self,
+        rows_of: impl Fn(&Entry, &Shared, &mut Vec<T>) + Copy + Send + 'static,
+        mut take: impl FnMut(Vec<T>),
+    ) {
+        let mut next = Some(Cursor::default());
+        while next.is_some() {
+            let (rows, rest) = self.session_page(next, SESSIONS_PER_TURN, rows_of).await;
+            take(rows);
+            next = rest;
+        }
+    }
+
     pub async fn client(&self, client_id: &str) -> Option<ClientView> {
-        let view =
-            |shard: &mut Shard, slot: u32| shard.sessions().at(slot).map(|entry| client_view(entry, shard.shared()));
-        self.with_session(client_id, view).await?
+        self.with_entry(client_id, client_view).await
     }
 
     pub async fn subscriptions_of(&self, client_id: &str) -> Option<Vec<SubscriptionView>> {
-        let views =
-            |shard: &mut Shard, slot: u32| shard.sessions().at(slot).map(|entry| subscription_views(entry).collect());
-        self.with_session(client_id, views).await?
+        self.with_entry(client_id, |entry, _| subscription_views(entry).collect()).await
     }
 
     /// Whether all workers respond. Never completes if a worker hangs.
@@ -112,10 +124,8 @@ impl Workers {
     }
 
     pub(crate) async fn count_sessions(&self, with_bridges: bool) -> Count {
-        let of_worker = move |shard: &mut Shard| shard.count_sessions(with_bridges);
         let mut count = Count::default();
-        for worker in self.worker_ids() {
-            let (total, offline) = self.call(worker, of_worker).await.unwrap_or_default();
+        for (total, offline) in self.call_each(move |shard| shard.count_sessions(with_bridges)).await {
             count.total += total;
             count.connected += total.saturating_sub(offline);
         }
@@ -130,9 +140,7 @@ impl Workers {
 
     /// Ends a session, even that of a bridge. The dead-letter queue of a bridge is deleted too.
     pub async fn delete_session(&self, client_id: &str) -> bool {
-        let is_of_bridge =
-            self.with_session(client_id, |shard, slot| shard.sessions().at(slot).is_some_and(Entry::is_bridge));
-        if is_of_bridge.await == Some(true) {
+        if self.with_entry(client_id, |entry, _| entry.is_bridge()).await == Some(true) {
             self.end_session(&format!("{client_id}{DEAD_LETTERS}"), true).await;
         }
         self.end_session(client_id, true).await
@@ -163,10 +171,18 @@ impl Workers {
         self.call(worker, question).await?
     }
 
+    /// Like [`Self::with_session`], for a question that only reads the session.
+    pub(crate) async fn with_entry<T: Send + 'static>(
+        &self,
+        client_id: &str,
+        question: impl FnOnce(&Entry, &Shared) -> T + Send + 'static,
+    ) -> Option<T> {
+        self.with_session(client_id, |shard, slot| Some(question(shard.sessions().at(slot)?, shard.shared()))).await?
+    }
+
     /// Whether this node has the session of a client, and no other node has taken it over.
     pub async fn has_session(&self, client_id: &str) -> bool {
-        let is_here = |shard: &mut Shard, slot: u32| shard.sessions().at(slot).is_some_and(|entry| !entry.is_departing);
-        self.with_session(client_id, is_here).await.unwrap_or(false)
+        self.with_entry(client_id, |entry, _| !entry.is_departing).await.unwrap_or(false)
     }
 
     /// The sessions of bridges that the configuration of this node does not have.
@@ -186,28 +202,16 @@ impl Workers {
         self.queue_problems.full.lock().iter().cloned().collect()
     }
 
-    pub(crate) async fn session_owner(&self, client_id: &str) -> Option<(Epoch, Holder)> {
-        let owned = |shard: &mut Shard, slot: u32| {
-            let entry = shard.sessions().at(slot)?;
-            Some((entry.epoch, holder_of(&entry.identity.principal)))
-        };
-        self.with_session(client_id, owned).await?
-    }
-
     /// The client ids and exclusive filters that this node owns. `cursor` is a [`Cursor`] as one number.
     pub(crate) async fn owned_page(&self, cursor: u64, limit: usize) -> OwnedPage {
-        let worker = u16::try_from(cursor >> 32).unwrap_or(u16::MAX);
-        let place = u32::try_from(cursor & u64::from(u32::MAX)).unwrap_or(u32::MAX);
+        let Cursor { worker, place } = Cursor::from_number(cursor);
         let to_cursor = |worker: u64, place: u64| worker << 32 | place;
         let workers = self.mailboxes.iter().len();
         if usize::from(worker) >= workers {
             let (rows, next) = self.exclusives.page(place as usize, limit);
             return (rows, next.map(|next| to_cursor(workers as u64, next as u64)));
         }
-        let row = |entry: &Entry, _: &Shared, rows: &mut Vec<_>| {
-            let holder = holder_of(&entry.identity.principal);
-            rows.push(Owned { client_id: entry.session.client_id().clone(), epoch: entry.epoch, holder });
-        };
+        let row = |entry: &Entry, _: &Shared, rows: &mut Vec<_>| rows.push(to_owned_id(entry));
         // A registrar must also know the CONNECTs in progress that it has not granted itself. They are read first, because each of
         // them turns into a session.
         let granted = match place {

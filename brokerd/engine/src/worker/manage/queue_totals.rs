@@ -5,34 +5,25 @@ use crate::worker::sessions::entry::Entry;
 use crate::worker::shared::Shared;
 use crate::worker::workers::Workers;
 
-const SESSIONS_PER_TURN: usize = 4096;
-
 impl Workers {
     /// Adds up all sessions, so do not call this for each request.
     pub async fn held(&self) -> QueueTotals {
-        let (mut held, mut from) = (QueueTotals::default(), None);
-        loop {
-            let row = |entry: &Entry, _: &Shared, rows: &mut Vec<_>| {
-                let (messages, bytes) = entry.session.held();
-                let in_flight = entry.session.depths().0;
-                if messages + in_flight > 0 {
-                    rows.push(QueueTotals {
-                        in_flight: in_flight as u64,
-                        messages: messages as u64,
-                        bytes: bytes as u64,
-                    });
-                }
-            };
-            let (page, next) = self.session_page(from, SESSIONS_PER_TURN, row).await;
+        let row = |entry: &Entry, _: &Shared, rows: &mut Vec<_>| {
+            let (messages, bytes) = entry.session.held();
+            let in_flight = entry.session.depths().0;
+            if messages + in_flight > 0 {
+                rows.push(QueueTotals { in_flight: in_flight as u64, messages: messages as u64, bytes: bytes as u64 });
+            }
+        };
+        let mut held = QueueTotals::default();
+        let add = |page: Vec<QueueTotals>| {
             for of_session in page {
                 held.in_flight += of_session.in_flight;
                 held.messages += of_session.messages;
                 held.bytes += of_session.bytes;
             }
-            if next.is_none() {
-                return held;
-            }
-            from = next;
-        }
+        };
+        self.for_each_page(row, add).await;
+        held
     }
 }

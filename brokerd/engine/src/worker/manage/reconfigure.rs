@@ -19,15 +19,11 @@ impl Workers {
         let rewrite = Rewrite::new(&config.rewrite, settings.decode);
         let auto_subscribe = config.auto_subscribe.iter().map(AutoSubscription::new).collect();
         let new = Arc::new(Shared { settings, rewrite, auto_subscribe, ..Shared::clone(&old) });
-        let mut former = Vec::new();
-        for worker in self.worker_ids() {
-            let new = new.clone();
-            let exchange = move |shard: &mut Shard| {
-                shard.reconfigure(new);
-                shard.reload_policy()
-            };
-            former.push(self.call(worker, exchange).await);
-        }
+        let exchange = move |shard: &mut Shard| {
+            shard.reconfigure(new);
+            shard.reload_policy()
+        };
+        let former = self.call_each(exchange).await;
         // Freeing the rules of a million users takes a while, so a separate thread does it.
         drop(brokerd_base::blocking(move || drop(former)));
     }
@@ -35,16 +31,6 @@ impl Workers {
     /// Gives connected clients the current limits of their listeners. Disconnects anonymous clients that need a login
     /// now, and returns their number.
     pub async fn follow_listeners(&self) -> u64 {
-        let mut closed = 0;
-        for worker in self.worker_ids() {
-            let mut place = Some(0);
-            while let Some(from) = place {
-                let Ok((next, more)) = self.call_paced(worker, move |shard| shard.reload_listeners(from)).await else {
-                    break; // the node is stopping
-                };
-                (place, closed) = (next, closed + more);
-            }
-        }
-        closed
+        self.close_by_page(Shard::reload_listeners).await
     }
 }

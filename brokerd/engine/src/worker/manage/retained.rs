@@ -46,9 +46,7 @@ impl Workers {
     }
 
     pub async fn hand_changes_over(&self) {
-        for worker in self.worker_ids() {
-            let _ = self.call(worker, Shard::submit).await; // a worker that has ended has submitted everything
-        }
+        self.call_each(Shard::submit).await; // a worker that has ended has submitted everything
     }
 }
 

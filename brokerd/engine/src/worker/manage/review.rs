@@ -6,6 +6,7 @@ use std::sync::Arc;
 use brokerd_access::auth::{Identity, Policy, Principal};
 use tokio::task::JoinSet;
 
+use crate::worker::shard::Shard;
 use crate::worker::shard::review::{ReviewCounts, SessionFilter};
 use crate::worker::workers::Workers;
 
@@ -59,9 +60,8 @@ impl Workers {
     ) -> ReviewCounts {
         let is_meant: Arc<SessionFilter> = Arc::new(is_meant);
         let (mut looking, mut sum) = (JoinSet::new(), ReviewCounts::default());
-        for worker in 0..self.mailboxes.iter().len() {
+        for worker in self.worker_ids() {
             let (workers, is_meant) = (self.clone(), is_meant.clone());
-            let worker = u16::try_from(worker).unwrap_or(0);
             looking.spawn(brokerd_base::boxed(async move {
                 let (mut of_worker, mut place) = (ReviewCounts::default(), Some(0));
                 while let Some(from) = place {
@@ -80,14 +80,14 @@ impl Workers {
         sum
     }
 
-    /// Returns the number of closed connections.
-    pub(crate) async fn close_revoked_connections(&self) -> u64 {
+    /// Runs `close` for each page of sessions. It takes the first slot, and returns the next one with the number of closed
+    /// connections. Returns their sum.
+    pub(crate) async fn close_by_page(&self, close: fn(&mut Shard, u32) -> (Option<u32>, u64)) -> u64 {
         let mut closed = 0;
         for worker in self.worker_ids() {
             let mut place = Some(0);
             while let Some(from) = place {
-                let Ok((next, more)) = self.call_paced(worker, move |shard| shard.close_revoked_page(from)).await
-                else {
+                let Ok((next, more)) = self.call_paced(worker, move |shard| close(shard, from)).await else {
                     break; // the node is stopping
                 };
                 (place, closed) = (next, closed + more);

@@ -20,8 +20,6 @@ impl Workers {
     }
 
     pub async fn end_topic_watch(&self, watch: u64) {
-        for worker in self.worker_ids() {
-            self.call(worker, move |shard| shard.tracer_mut().topic_sampler().end(watch)).await;
-        }
+        self.call_each(move |shard| shard.tracer_mut().topic_sampler().end(watch)).await;
     }
 }
