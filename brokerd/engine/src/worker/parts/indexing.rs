@@ -6,6 +6,7 @@ use std::sync::Arc;
 use brokerd_base::registry::Epoch;
 use mqtt::session::{Ended, FilterBatch, Granted, Requested};
 use mqtt::{PacketId, ReasonCode};
+use platform::hash::HashSet;
 
 use crate::worker::sessions::table::SessionHandle;
 
@@ -59,7 +60,6 @@ impl Indexing {
     }
 }
 
-#[derive(Default)]
 pub(crate) struct PendingSuback {
     /// `None` if the broker subscribed the client automatically, so that there is no SUBACK.
     pub(crate) packet_id: Option<PacketId>,
@@ -71,9 +71,16 @@ pub(crate) struct PendingSuback {
     /// The filters for the `subscribed` event, if presence events are on.
     pub(crate) filters: Vec<(Arc<str>, mqtt::Qos)>,
     /// The serials of subscriptions that external sources have allowed. A review applies later changes to them.
-    pub(crate) allowed: platform::hash::HashSet<u32>,
+    pub(crate) allowed: HashSet<u32>,
     /// The existing subscriptions that the request has ended, because they are denied now.
     pub(crate) revoked: Vec<Granted>,
+}
+
+impl PendingSuback {
+    pub(crate) fn new(packet_id: Option<PacketId>, epoch: Epoch, filter_count: usize, allowed: HashSet<u32>) -> Self {
+        let codes = Vec::with_capacity(filter_count);
+        Self { packet_id, epoch, codes, replays: Vec::new(), filters: Vec::new(), allowed, revoked: Vec::new() }
+    }
 }
 
 pub(crate) struct SubscribeProgress {

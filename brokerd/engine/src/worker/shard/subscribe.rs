@@ -42,8 +42,7 @@ impl Shard {
         allowed: HashSet<u32>,
     ) {
         let Some(entry) = self.sessions.at(slot) else { return };
-        let codes = Vec::with_capacity(requested.len());
-        let suback = PendingSuback { packet_id, epoch, codes, allowed, ..PendingSuback::default() };
+        let suback = PendingSuback::new(packet_id, epoch, requested.len(), allowed);
         let most = self.indexing.reserve(requested.len());
         let session = entry.handle(slot);
         let making =
@@ -55,7 +54,7 @@ impl Shard {
     pub(super) fn subscribe_long(&mut self, slot: u32, long: Box<FilterBatch>) {
         self.counters.inc(Metric::SubscribeReceived);
         let Some(entry) = self.sessions.at(slot) else { return };
-        let suback = PendingSuback { packet_id: Some(long.packet_id), epoch: entry.epoch, ..PendingSuback::default() };
+        let suback = PendingSuback::new(Some(long.packet_id), entry.epoch, 0, HashSet::default());
         let (session, requested) = (entry.handle(slot), Vec::new().into_iter());
         let most = self.indexing.reserve(MAX_CHANGES_PER_TURN);
         self.activate_some(SubscribeProgress { session, requested, remainder: Some(long), suback, version: 0 }, most);
