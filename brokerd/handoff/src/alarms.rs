@@ -10,6 +10,10 @@ const STATUS_COMMAND: &str = "brokerctl cluster status";
 /// More names would make an alarm unreadable. `cluster status` lists them all.
 const MAX_NAMES: usize = 4;
 
+fn removal_command(node: &str) -> String {
+    command_with_name("brokerctl cluster force-leave", node, "brokerctl cluster force-leave NAME")
+}
+
 impl Handoff {
     /// Why a load balancer must send no clients here.
     #[must_use]
@@ -41,8 +45,7 @@ impl Handoff {
                 .as_ref()
                 .map(|replica| format!(", or start `{}` and give it disk space", replica.node))
                 .unwrap_or_default();
-            let removal =
-                command_with_name("brokerctl cluster force-leave", &store.node, "brokerctl cluster force-leave NAME");
+            let removal = removal_command(&store.node);
             let what = Description::new(
                 format!(
                     "no node has the sessions of `{}`: messages for them are refused, and so are unknown persistent sessions",
@@ -68,8 +71,7 @@ impl Handoff {
         let contacts = self.parts.network.contacts();
         let witnesses = state.saved.view.iter().filter(|_| state.service.is_serving()).flat_map(|view| &view.witnesses);
         for node in witnesses.map(|it| &it.name).filter(|name| contacts.iter().all(|contact| contact.name != **name)) {
-            let removal =
-                command_with_name("brokerctl cluster force-leave", node, "brokerctl cluster force-leave NAME");
+            let removal = removal_command(node);
             let what = Description::new(
                 format!("`{node}` has not returned, so the cluster may not survive another failure"),
                 format!("Start `{node}`. If it is gone for good, run `{removal}`."),

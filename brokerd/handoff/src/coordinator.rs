@@ -71,7 +71,7 @@ impl Handoff {
         if self.wants_switch(state, view) || state.raft_report().is_some_and(|report| report.has_other_voters(view)) {
             return true;
         }
-        let named = self.own_member(view).and_then(|own| view.store(own.store)?.replica.as_ref());
+        let named = self.own_store(view).and_then(|store| store.replica.as_ref());
         let is_replica_named = match &state.replication {
             Replication::None => named.is_none(),
             Replication::InSync { replica, .. } => named == Some(replica),
@@ -156,9 +156,7 @@ impl Handoff {
             // The partner may have continued alone.
             return !awaits_partner(view, &statuses) && self.propose(view, contacts, &statuses, next, progress).await;
         }
-        let step_of = |member: &Member| {
-            statuses.iter().find(|it| it.name == member.name && it.generation == member.generation).map(|it| it.step)
-        };
+        let step_of = |member| status_of(&statuses, member).map(|status| status.step);
         let done = view.members.iter().map(step_of).min().flatten().filter(|_| !view.is_settled());
         match done.map(Step::next) {
             None => false,
@@ -182,10 +180,8 @@ impl Handoff {
 
     /// The same view with the next number, for the switch to Raft, or to undo an interrupted change of Raft's voters.
     fn renumbered(&self, view: &View, statuses: &[Status]) -> Option<View> {
-        let has_answered =
-            |member: &Member| statuses.iter().any(|it| it.name == member.name && it.generation == member.generation);
         let is_needed = view.is_settled()
-            && view.members.iter().all(has_answered)
+            && view.members.iter().all(|member| status_of(statuses, member).is_some())
             && (self.check_switch(view, statuses) || Quorum::new(view, statuses).has_other_voters());
         is_needed.then(|| View { number: view.number + 1, ..view.clone() })
     }
@@ -261,6 +257,10 @@ impl Handoff {
         }
         true
     }
+}
+
+fn status_of<'a>(statuses: &'a [Status], member: &Member) -> Option<&'a Status> {
+    statuses.iter().find(|it| it.name == member.name && it.generation == member.generation)
 }
 
 fn is_participant(contact: &Contact) -> bool {

@@ -101,12 +101,7 @@ impl Handoff {
         let mut asked = JoinSet::new();
         for member in view.members.iter().filter(|member| is_asked(&member.name)) {
             let (this, node, request) = (self.clone(), member.name.clone(), request.clone());
-            asked.spawn(brokerd_base::boxed(async move {
-                match node == this.name() {
-                    true => Some(this.answer(request).await),
-                    false => this.parts.network.ask(&node, request, timeouts::PAGE).await,
-                }
-            }));
+            asked.spawn(brokerd_base::boxed(async move { this.ask(&node, request, timeouts::PAGE).await }));
         }
         asked.join_all().await.into_iter().map(|answer| answer.filter(|answer| !answer.is_empty())).collect()
     }
@@ -198,11 +193,8 @@ impl Handoff {
     pub(super) async fn on_contest(&self, Contest { round, node, sessions }: Contest) -> Option<Contest> {
         let is_merge =
             self.state.lock().saved.view.as_ref().filter(|view| view.round == round && !view.is_settled())?.is_merge;
-        let losers = self
-            .parts
-            .host
-            .contest(sessions.into_iter().map(from_wire).collect(), self.name() < &*node, is_merge)
-            .await;
+        let theirs = sessions.into_iter().map(from_wire).collect();
+        let losers = self.parts.host.contest(theirs, self.name() < &*node, is_merge).await;
         self.unless_stopping(Some(Contest { sessions: losers.iter().map(to_wire).collect(), ..Contest::default() }))
     }
 
@@ -220,14 +212,10 @@ impl Handoff {
         });
         ops.extend(self.settle_in_doubt(view));
         // An offline store may still have an outbox.
-        self.parts
-            .host
-            .resume(
-                (!has_offline && view.is_settled()).then(|| view.members.iter().map(|member| member.origin).collect()),
-            )
-            .await;
+        let origins = view.members.iter().map(|member| member.origin);
+        self.parts.host.resume((!has_offline && view.is_settled()).then(|| origins.collect())).await;
         if !ops.is_empty() {
-            let (store, ops) = (self.parts.store.clone(), std::mem::take(&mut ops));
+            let store = self.parts.store.clone();
             tokio::spawn(brokerd_base::boxed(async move { drop(store.write(ops).await) })); // the next load finds what is left
         }
         self.update(|state| state.round.served = view.served_round);

@@ -74,7 +74,7 @@ impl Handoff {
     pub(super) fn replica_of(&self, store: &StoreEntry) -> Option<Arc<dyn ReplicaStore>> {
         let state = self.state.lock();
         let held = state.replicas.get(&store.replica.as_ref()?.id)?;
-        held.backoff.is_none_or(|(until, _)| until <= Instant::now()).then(|| held.data.clone())
+        held.is_offered().then(|| held.data.clone())
     }
 
     async fn copy_replica(&self, store: &StoreEntry, view: &View) -> Option<Imported> {

@@ -15,7 +15,7 @@ use super::ports::{Contact, Parts};
 use super::raft::{self, Decision};
 use super::saved::ViewFile;
 use super::timeouts;
-use super::view::{Departure, Member, Replica, View};
+use super::view::{Departure, Member, Replica, StoreEntry, View};
 use super::wire::{Intent, Merged, Status, Step};
 
 /// This node's part in the ownership of stores.
@@ -80,6 +80,11 @@ impl State {
     pub(super) fn raft_report(&self) -> Option<raft::Report> {
         Some(self.saved.raft.as_ref()?.report(self.saved.directory, self.save_error.is_none()))
     }
+
+    /// The view, while this node is a member or is waiting for a view without it.
+    pub(super) fn view_as_member(&self) -> Option<&View> {
+        self.saved.view.as_ref().filter(|_| matches!(self.role, Role::Member | Role::Leaving(_)))
+    }
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -118,6 +123,17 @@ pub(super) struct HeldReplica {
     pub(super) is_parked: bool,
 }
 
+impl HeldReplica {
+    pub(super) fn new(store: u64, data: Arc<dyn store::ReplicaStore>, sender: Option<u64>, created_in: u64) -> Self {
+        Self { store, data, sender, created_in, backoff: None, is_parked: false }
+    }
+
+    /// False for some time after a failed import.
+    pub(super) fn is_offered(&self) -> bool {
+        self.backoff.is_none_or(|(until, _)| until <= Instant::now())
+    }
+}
+
 /// The progress in a change of the view. All but `target` and `done` outlast a round that does not settle.
 #[derive(Default)]
 pub(super) struct Round {
@@ -153,6 +169,11 @@ impl Handoff {
     /// This process in a view.
     pub(super) fn own_member<'v>(&self, view: &'v View) -> Option<&'v Member> {
         view.find_process(self.name(), self.parts.network.generation())
+    }
+
+    /// The store of this process in a view.
+    pub(super) fn own_store<'v>(&self, view: &'v View) -> Option<&'v StoreEntry> {
+        view.store(self.own_member(view)?.store)
     }
 
     pub(super) fn count(&self, metric: Metric, count: u64) {
@@ -343,8 +364,7 @@ impl Handoff {
         self.extend_pause(state);
         let mut service = self.service(state);
         self.update_importing(state, service);
-        let named =
-            state.saved.view.as_ref().and_then(|view| view.store(self.own_member(view)?.store)?.replica.as_ref());
+        let named = state.saved.view.as_ref().and_then(|view| self.own_store(view)?.replica.as_ref());
         self.outgoing.set_named(
             service.is_serving()
                 && matches!(&state.replication, Replication::InSync { replica, .. } if named == Some(replica)),
@@ -384,7 +404,7 @@ impl Handoff {
     /// Whether this node should leave as its store has failed: it cannot load sessions, or its replica can serve them.
     pub(super) fn must_stand_down(&self, state: &State) -> bool {
         let Some(since) = state.store_down_since else { return false };
-        let own = state.saved.view.as_ref().and_then(|view| view.store(self.own_member(view)?.store));
+        let own = state.saved.view.as_ref().and_then(|view| self.own_store(view));
         let helps = !state.is_loaded || own.is_some_and(|store| store.replica.is_some());
         state.role == Role::Joining || helps && since.elapsed() >= timeouts::STORE_DOWN
     }
@@ -409,7 +429,7 @@ impl Handoff {
             }
             Replication::Dropping { reported, .. } => (None, *reported == Some(view.number)),
         };
-        let is_fit = |held: &HeldReplica| held.backoff.is_none_or(|(until, _)| until <= Instant::now());
+        let offered = state.replicas.iter().filter(|(_, held)| held.is_offered());
         let store = state.label.map_or(0, |label| label.store);
         Some(Status {
             name: self.name().to_owned(),
@@ -424,12 +444,7 @@ impl Handoff {
             store,
             commits: self.outgoing.commits(),
             is_durable: self.parts.store.caps().survives != store::Survives::Nothing,
-            replicas: state
-                .replicas
-                .iter()
-                .filter(|(_, one)| is_fit(one))
-                .filter_map(|(id, one)| Some((*id, one.data.commits()?)))
-                .collect(),
+            replicas: offered.filter_map(|(id, held)| Some((*id, held.data.commits()?))).collect(),
             replica,
             needs_view,
             step: state.round.done,

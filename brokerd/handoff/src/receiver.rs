@@ -22,7 +22,7 @@ fn parse_name(name: &str) -> Option<(u64, u64)> {
 
 /// Whether the sender of a chunk owns its store.
 fn is_owner(state: &State, store: u64, generation: u64) -> bool {
-    let view = state.saved.view.as_ref().filter(|_| matches!(state.role, Role::Member | Role::Leaving(_)));
+    let view = state.view_as_member();
     view.is_some_and(|view| view.members.iter().any(|member| member.store == store && member.generation == generation))
 }
 
@@ -55,17 +55,7 @@ impl Opened {
                 if held.is_none() {
                     let _ = replicas.remove(&name); // the next start tries again
                 }
-                Some((
-                    id,
-                    HeldReplica {
-                        store,
-                        data: held?.into(),
-                        sender: None,
-                        created_in: 0,
-                        backoff: None,
-                        is_parked: false,
-                    },
-                ))
+                Some((id, HeldReplica::new(store, held?.into(), None, 0)))
             };
             replicas.names().into_iter().filter_map(open_one).collect()
         };
@@ -142,17 +132,7 @@ impl Handoff {
         let State { replicas, saved, .. } = &mut *self.state.lock();
         let created_in = saved.view.as_ref().map_or(0, |view| view.number);
         replicas.values_mut().filter(|earlier| earlier.store == store).for_each(|earlier| earlier.sender = None);
-        replicas.insert(
-            id,
-            HeldReplica {
-                store,
-                data: data.clone(),
-                sender: Some(generation),
-                created_in,
-                backoff: None,
-                is_parked: false,
-            },
-        );
+        replicas.insert(id, HeldReplica::new(store, data.clone(), Some(generation), created_in));
         Ok(Some(data))
     }
 }

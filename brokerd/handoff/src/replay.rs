@@ -59,14 +59,8 @@ impl Handoff {
                 return Some(());
             }
             if !self.replay_page(view, &page).await? {
-                self.state
-                    .lock()
-                    .round
-                    .in_doubt
-                    .iter_mut()
-                    .skip(first)
-                    .take(page.len())
-                    .for_each(|one| one.has_failed = true);
+                let in_doubt = &mut self.state.lock().round.in_doubt;
+                in_doubt.iter_mut().skip(first).take(page.len()).for_each(|one| one.has_failed = true);
             }
             first += page.len();
         }

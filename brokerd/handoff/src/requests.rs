@@ -1,6 +1,7 @@
 //! Sends requests to other nodes, and answers theirs.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use brokerd_base::registry::Service;
 use bytes::Bytes;
@@ -10,38 +11,32 @@ use super::node::{Handoff, Role};
 use super::raft::Decision;
 use super::timeouts;
 use super::view::View;
-use super::wire::{self, Answer, Command, Control, Step};
+use super::wire::{self, Answer, Command, Control, Step, encode_json, encode_protobuf, read_json, read_protobuf};
 
 impl Handoff {
     /// Answers another node. The answer is empty if the request is invalid, or if the sender has to try again.
     pub async fn answer(self: Arc<Self>, request: Bytes) -> Bytes {
         let answer = async {
-            match *request.first()? {
-                wire::CONTROL => Some(wire::encode_json(
-                    wire::CONTROL,
-                    &self.on_control(wire::read_json(wire::CONTROL, &request)?).await,
-                )),
+            let kind = *request.first()?;
+            match kind {
+                wire::CONTROL => Some(encode_json(kind, &self.on_control(read_json(kind, &request)?).await)),
                 wire::RAFT => self.on_raft(&request).await,
-                wire::CHUNK => Some(wire::encode_protobuf(
-                    wire::CHUNK,
-                    &self.on_chunk(wire::read_protobuf(wire::CHUNK, &request)?).await,
-                )),
-                wire::CONTEST => Some(wire::encode_protobuf(
-                    wire::CONTEST,
-                    &self.on_contest(wire::read_protobuf(wire::CONTEST, &request)?).await?,
-                )),
-                wire::FILTERS => Some(wire::encode_protobuf(
-                    wire::FILTERS,
-                    &self.on_filters(wire::read_protobuf(wire::FILTERS, &request)?)?,
-                )),
-                wire::REPLAY => Some(wire::encode_protobuf(
-                    wire::REPLAY,
-                    &self.on_replay(wire::read_protobuf(wire::REPLAY, &request)?).await?,
-                )),
+                wire::CHUNK => Some(encode_protobuf(kind, &self.on_chunk(read_protobuf(kind, &request)?).await)),
+                wire::CONTEST => Some(encode_protobuf(kind, &self.on_contest(read_protobuf(kind, &request)?).await?)),
+                wire::FILTERS => Some(encode_protobuf(kind, &self.on_filters(read_protobuf(kind, &request)?)?)),
+                wire::REPLAY => Some(encode_protobuf(kind, &self.on_replay(read_protobuf(kind, &request)?).await?)),
                 _ => None,
             }
         };
         answer.await.unwrap_or_default()
+    }
+
+    /// Sends a request to a node, which may be this one.
+    pub(super) async fn ask(self: Arc<Self>, node: &str, request: Bytes, deadline: Duration) -> Option<Bytes> {
+        match node == self.name() {
+            true => Some(self.answer(request).await),
+            false => self.parts.network.ask(node, request, deadline).await,
+        }
     }
 
     fn is_serving(&self) -> bool {
@@ -78,16 +73,13 @@ impl Handoff {
         enough: impl Fn(&[Answer]) -> bool,
     ) -> Vec<Answer> {
         let control = Control { view: decision.cloned(), knows_raft: true, is_serving: self.is_serving(), ask };
-        let (request, view) = (wire::encode_json(wire::CONTROL, &control), decision.map(|it| &it.view));
+        let (request, view) = (encode_json(wire::CONTROL, &control), decision.map(|it| &it.view));
         let mut asked = JoinSet::new();
         for node in nodes {
             let (this, request) = (self.clone(), request.clone());
             asked.spawn(brokerd_base::boxed(async move {
-                let answer = match node == this.name() {
-                    true => this.answer(request).await,
-                    false => this.parts.network.ask(&node, request, timeouts::REQUEST).await?,
-                };
-                Some((node, wire::read_json::<Answer>(wire::CONTROL, &answer)?))
+                let answer = this.ask(&node, request, timeouts::REQUEST).await?;
+                Some((node, read_json::<Answer>(wire::CONTROL, &answer)?))
             }));
         }
         let (mut answers, mut unrelated) = (Vec::new(), Vec::new());

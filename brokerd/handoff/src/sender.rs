@@ -93,7 +93,7 @@ impl Handoff {
     }
 
     fn drop_reason(&self, state: &State, own: &Member, target: &Member, unfit: &Backoffs) -> Option<DropReason> {
-        let view = state.saved.view.as_ref().filter(|_| matches!(state.role, Role::Member | Role::Leaving(_)));
+        let view = state.view_as_member();
         let has =
             |member: &Member| view.is_some_and(|view| view.find_process(&member.name, member.generation).is_some());
         let Some(view) = view.filter(|_| has(own) && has(target)) else { return Some(DropReason::Gone) };
@@ -159,10 +159,8 @@ impl Handoff {
             reported
         });
         let is_dropped = |state: &State| {
-            let view = state.saved.view.as_ref().filter(|view| view.find_process(&own.name, own.generation).is_some());
-            let Some(view) = view.filter(|_| matches!(state.role, Role::Member | Role::Leaving(_))) else {
-                return Some(false);
-            };
+            let view = state.view_as_member().filter(|view| view.find_process(&own.name, own.generation).is_some());
+            let Some(view) = view else { return Some(false) };
             let is_named = view.store(own.store).is_some_and(|store| store.replica.as_ref() == Some(replica));
             (!is_named && reported < Some(view.number)).then_some(true)
         };

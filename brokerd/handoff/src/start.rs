@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use brokerd_base::registry::Service;
 use platform::watch;
-use store::{Note, Store, StoreError};
+use store::{Label, Note, Store, StoreError};
 use tokio::time::{Instant, timeout};
 use tokio_util::sync::CancellationToken;
 
@@ -23,6 +23,10 @@ pub enum StartError {
     Unsupported,
 }
 
+async fn read_label(store: &Store) -> Result<Option<Label>, StoreError> {
+    Ok(store.notes().await?.into_iter().find_map(|note| if let Note::Label(label) = note { Some(label) } else { None }))
+}
+
 impl Handoff {
     /// Whether a text is a valid file `view`.
     #[must_use]
@@ -35,7 +39,7 @@ impl Handoff {
     /// # Errors
     /// The store failed.
     pub async fn is_labelled(store: &Store) -> Result<bool, StoreError> {
-        Ok(store.notes().await?.iter().any(|note| matches!(note, Note::Label(_))))
+        Ok(read_label(store).await?.is_some())
     }
 
     /// `saved` is the text of the file `view`. Nothing happens before [`Self::run`].
@@ -54,12 +58,7 @@ impl Handoff {
     #[doc(hidden)]
     pub async fn with_replicas(parts: Parts, saved: Option<String>, opened: Opened) -> Result<Arc<Self>, StartError> {
         let outgoing = parts.store.copies().cloned().ok_or(StartError::Unsupported)?;
-        let label = parts
-            .store
-            .notes()
-            .await?
-            .into_iter()
-            .find_map(|note| if let Note::Label(label) = note { Some(label) } else { None });
+        let label = read_label(&parts.store).await?;
         let has_sessions = !parts.store.scan_sessions(None, 1, false).await?.items.is_empty();
         let written = saved.unwrap_or_default();
         let directory = new_id(&parts.node, parts.network.generation(), format_args!("directory"));
@@ -144,12 +143,8 @@ impl Handoff {
 
     /// Leaves the view after the workers have ended. A store with anything in it fails over like that of a fenced node.
     pub async fn stop(self: &Arc<Self>, has_no_sessions: bool) {
-        let has_messages = self
-            .parts
-            .store
-            .notes()
-            .await
-            .map_or(true, |notes| notes.iter().any(|note| matches!(note, Note::Outbox(_) | Note::Missed(_))));
+        let is_message = |note: &Note| matches!(note, Note::Outbox(_) | Note::Missed(_));
+        let has_messages = self.parts.store.notes().await.map_or(true, |notes| notes.iter().any(is_message));
         let is_idle = {
             let round = &self.state.lock().round;
             round.loaded.is_empty() && round.in_doubt.is_empty()
