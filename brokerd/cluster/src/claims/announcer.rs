@@ -16,13 +16,10 @@ use super::engine::Announcement;
 use super::rows::SHARDS;
 use super::scan::{Page, ScanRequest};
 use super::wire::{PAGE_ITEMS, id_pages, to_wire};
-use super::{Claims, MAX_EVENTS};
+use super::{Claims, MAX_EVENTS, RETRY_DELAYS};
 
 /// The deadline for one page. A registrar informs the previous owners before it answers.
 const TIMEOUT: Duration = Duration::from_secs(5);
-/// The backoff after an unanswered page. It starts short, because the link to a new peer opens quickly and this node is
-/// not ready until then.
-const RETRY_DELAYS: std::ops::RangeInclusive<Duration> = Duration::from_millis(50)..=Duration::from_secs(1);
 
 pub(super) enum ClaimEvent {
     Released(Owned),

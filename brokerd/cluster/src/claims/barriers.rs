@@ -3,6 +3,7 @@
 
 use std::sync::Arc;
 
+use brokerd_base::registry::ClusterRegistry;
 use platform::hash::HashMap;
 use proto::claims::{Done, Drain, reply, request};
 use tokio::sync::oneshot;
@@ -47,7 +48,7 @@ impl Claims {
     }
 
     async fn drain_members(self: &Arc<Self>, node: &str) -> bool {
-        let others: Vec<String> = self.engine.lock().others().map(str::to_owned).collect();
+        let others = self.others();
         let (mut drains, until) = (JoinSet::new(), Instant::now() + self.timeout() + DRAIN_TIMEOUT);
         for member in others {
             let (claims, drain) = (self.clone(), request::What::Drain(Drain { node: node.to_owned() }));

@@ -173,13 +173,8 @@ impl batch::Peers for Claims {
         let request =
             Batch { fetches: fetches.iter().map(fetching::to_wire).collect(), ..Batch::new(Kind::Fetch, Vec::new()) };
         Box::pin(async move {
-            self.send_batch(&from, request, STEP_TIMEOUT)
-                .await
-                .ok()?
-                .pages
-                .into_iter()
-                .map(fetching::decode_page)
-                .collect()
+            let answer = self.send_batch(&from, request, STEP_TIMEOUT).await.ok()?;
+            answer.pages.into_iter().map(fetching::decode_page).collect()
         })
     }
 

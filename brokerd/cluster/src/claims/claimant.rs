@@ -4,7 +4,7 @@
 use std::sync::Arc;
 
 use brokerd_base::metrics::Metric;
-use brokerd_base::registry::{Claim, Epoch, Grant, Loss, Owned, Refusal};
+use brokerd_base::registry::{Claim, ClusterRegistry, Epoch, Grant, Loss, Owned, Refusal};
 use proto::claims::{self as pb, reply, request};
 use tokio::time::Instant;
 
@@ -81,7 +81,7 @@ impl Claims {
             self.engine.lock().ended.record_local_clean(&claim.client_id, grant.epoch);
         }
         // Only the registrar knew the owner. Any other node may have the session.
-        let others: Vec<String> = self.engine.lock().others().map(str::to_owned).collect();
+        let others = self.others();
         grant.previous = others.iter().find(|node| **node != registrar).cloned();
         grant.previous = grant.previous.or_else(|| self.peers.is_linked(&registrar).then(|| registrar.clone()));
         let loss = Loss { epoch: grant.epoch, is_clean: claim.clean_start, is_awaited: true, is_alone: true };
@@ -124,10 +124,10 @@ impl Claims {
         }
     }
 
-    /// The registrar does not know grants made without it, so announce everything again.
-    fn announce_again(self: &Arc<Self>, registrar: &str) {
-        if self.engine.lock().reset_announced(registrar) {
-            self.spawn_announcer(registrar.to_owned(), self.timeout);
+    /// Announces everything again to a node that has missed a grant or a will.
+    pub(super) fn announce_again(self: &Arc<Self>, node: &str) {
+        if self.engine.lock().reset_announced(node) {
+            self.spawn_announcer(node.to_owned(), self.timeout);
         }
     }
 }

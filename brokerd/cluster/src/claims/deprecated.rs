@@ -1,5 +1,7 @@
 //! Adapters for programs that were written for version 0.1.0.
 
+use brokerd_base::registry::ClusterRegistry;
+
 use super::Claims;
 
 impl Claims {
@@ -9,8 +11,7 @@ impl Claims {
         if self.has_adopted(node) {
             return true;
         }
-        let peers: Vec<_> = self.engine.lock().others().map(str::to_owned).collect();
-        for peer in peers {
+        for peer in self.others() {
             if self.peer_has_adopted(&peer, node).await {
                 return true;
             }

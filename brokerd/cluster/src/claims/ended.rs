@@ -11,6 +11,7 @@ use super::view::View;
 /// Limit for departed nodes that may return. Replaced machines get new names, so the list would grow forever.
 const MAX_DEPARTED: usize = 64;
 
+#[derive(Default)]
 pub(super) struct EndedSessions {
     /// The latest ended epoch, by the hash of the id, for ids of which this node is or was the registrar.
     latest: Recent<u64, Epoch>,
@@ -25,16 +26,6 @@ pub(super) struct EndedSessions {
 }
 
 impl EndedSessions {
-    pub(super) fn new() -> Self {
-        Self {
-            latest: Recent::default(),
-            clean_since: Recent::default(),
-            hasher: <_>::default(),
-            departed: VecDeque::new(),
-            to_resend: Recent::default(),
-        }
-    }
-
     /// Records a clean start with this epoch. It ends the client's earlier sessions, including those on nodes that are
     /// down.
     pub(super) fn record_clean(&mut self, client_id: &str, epoch: Epoch) {

@@ -6,13 +6,13 @@ use std::time::Duration;
 
 use brokerd_base::metrics::Metric;
 use brokerd_base::registry::{Epoch, Fetch, Fetched, Holder, MovingMessage, MovingPage, Owned, Unfetched};
-use mqtt::MessageId;
 use proto::claims::page::How;
 use proto::claims::{self as pb, Done, reply, request};
 use tokio::time::{Instant, sleep, timeout_at};
 
 use super::Claims;
 use super::moving::DRAIN_TIMEOUT;
+use super::wire::{decode_mark, encode_mark};
 
 /// The deadline for another node to take over a session.
 const GIVE_TIMEOUT: Duration = Duration::from_secs(10);
@@ -158,14 +158,10 @@ pub(super) fn decode_page(page: pb::Page) -> Option<Fetched> {
         messages: page.messages.into_iter().map(message).collect::<Option<_>>()?,
         is_last: page.last,
         up_to: page.up_to,
-        marks: page.marks.into_iter().map(decode_watermark).collect::<Option<_>>()?,
+        marks: page.marks.into_iter().map(decode_mark).collect::<Option<_>>()?,
         epoch: Epoch(page.epoch),
         unfetched: page.unfetched.map(|pb::Unfetched { node, after, .. }| Unfetched { node, after }),
     })))
-}
-
-fn decode_watermark(mark: pb::Mark) -> Option<MessageId> {
-    Some(MessageId { origin: mark.origin, worker: u16::try_from(mark.worker).ok()?, sequence: mark.sequence })
 }
 
 pub(super) fn encode_page(fetched: Fetched) -> reply::What {
@@ -182,11 +178,7 @@ pub(super) fn encode_page(fetched: Fetched) -> reply::What {
             messages: page.messages.into_iter().map(encode_message).collect(),
             last: page.is_last,
             up_to: page.up_to,
-            marks: page
-                .marks
-                .into_iter()
-                .map(|id| pb::Mark { origin: id.origin, worker: id.worker.into(), sequence: id.sequence })
-                .collect(),
+            marks: page.marks.into_iter().map(encode_mark).collect(),
             epoch: page.epoch.0,
             unfetched: page.unfetched.map(|Unfetched { node, after }| pb::Unfetched { node, after, copied: None }),
             ..pb::Page::default()

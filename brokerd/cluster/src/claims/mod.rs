@@ -49,6 +49,7 @@ use tokio::time::timeout;
 use self::announcer::ClaimEvent;
 use self::engine::{Engine, OwnerInfo};
 use self::view::View;
+pub(super) use self::view::fnv1a;
 use self::wire::from_wire;
 use super::AskError;
 use super::log_limit::LogLimit;
@@ -58,6 +59,9 @@ const MAX_BACKGROUND: usize = 1_024;
 const MAX_BROADCASTS: usize = 8;
 /// Limit for events of sessions and wills that wait to be reported to other nodes.
 const MAX_EVENTS: usize = 65_536;
+/// The backoff after an unanswered request. It starts short, because a new or lost link opens quickly, and a node is not
+/// ready before its first announcements.
+const RETRY_DELAYS: std::ops::RangeInclusive<Duration> = Duration::from_millis(50)..=Duration::from_secs(1);
 
 pub trait Peers: Send + Sync {
     /// Sends a request, which [`Claims::handle`] answers on the other node. Gives up after `deadline`.
@@ -215,12 +219,12 @@ impl Claims {
         others.iter().for_each(|node| engine.record_silence(node));
     }
 
-    /// The former name of [`Self::record_silence`].
+    /// The former name of [`Self::note_silence`].
     pub fn has_missed(&self) {
         self.note_silence();
     }
 
-    /// Like [`Self::record_silence`], for one node.
+    /// Like [`Self::note_silence`], for one node.
     pub(crate) fn record_silence_of(&self, node: &str) {
         self.engine.lock().record_silence(node);
     }
@@ -302,15 +306,12 @@ impl Claims {
             Ok(what) => Ok(claims.dispatch(from, what).await),
             Err(reason) => Err(reason),
         };
-        let what = match what {
-            Ok(what) => what,
-            Err(reason) => {
-                if self.refusal_log.allows(tokio::time::Instant::now()) {
-                    tracing::warn!(node = from, reason, "refused a request about client ids");
-                }
-                reply::What::Refused(Refused { reason })
+        let what = what.unwrap_or_else(|reason| {
+            if self.refusal_log.allows(tokio::time::Instant::now()) {
+                tracing::warn!(node = from, reason, "refused a request about client ids");
             }
-        };
+            reply::What::Refused(Refused { reason })
+        });
         self.encode_reply(what)
     }
 
@@ -374,8 +375,7 @@ impl Claims {
                 self.on_outdated(&Arc::from(client_id), Epoch(epoch)).await
             }
             request::What::Adopted(pb::Adopted { node }) => {
-                let held = u64::from(self.engine.lock().adopted.contains(&node));
-                reply::What::Done(Done { held })
+                reply::What::Done(Done { held: self.has_adopted(&node).into() })
             }
             request::What::Drain(pb::Drain { node }) => {
                 reply::What::Done(Done { held: self.on_drain(&node).await.into() })
@@ -502,6 +502,18 @@ impl Claims {
         view.names().filter(|name| *name != self.node && !self.peers.is_linked(name)).map(str::to_owned).collect()
     }
 
+    /// Boxes work that needs its own handle. The result is the default if the `Claims` is being dropped.
+    fn with_handle<T, F>(&self, work: impl FnOnce(Arc<Self>) -> F) -> Boxed<'static, T>
+    where
+        T: Default + Send + 'static,
+        F: Future<Output = T> + Send + 'static,
+    {
+        match self.this.upgrade() {
+            Some(claims) => Box::pin(work(claims)),
+            None => Box::pin(std::future::ready(T::default())),
+        }
+    }
+
     fn count(&self, metric: Metric) {
         self.counters.lock().inc(metric);
     }
@@ -523,10 +535,7 @@ impl ClusterRegistry for Claims {
     }
 
     fn entrust(&self, will: LastWill) -> Boxed<'_, ()> {
-        match self.this.upgrade() {
-            Some(claims) => Box::pin(claims.replicate_wills(vec![will])),
-            None => Box::pin(std::future::ready(())),
-        }
+        self.with_handle(|claims| claims.replicate_wills(vec![will]))
     }
 
     fn is_alone(&self) -> bool {
@@ -545,17 +554,11 @@ impl ClusterRegistry for Claims {
     }
 
     fn is_back(&self, client_id: &Arc<str>, since: Epoch) -> Boxed<'_, bool> {
-        match self.this.upgrade() {
-            Some(claims) => Box::pin(claims.has_connected_since(client_id.clone(), since)),
-            None => Box::pin(std::future::ready(false)),
-        }
+        self.with_handle(|claims| claims.has_connected_since(client_id.clone(), since))
     }
 
     fn is_outdated(&self, client_id: &Arc<str>, epoch: Epoch) -> Boxed<'_, Option<bool>> {
-        match self.this.upgrade() {
-            Some(claims) => Box::pin(claims.has_later_session(client_id.clone(), epoch)),
-            None => Box::pin(std::future::ready(None)),
-        }
+        self.with_handle(|claims| claims.has_later_session(client_id.clone(), epoch))
     }
 
     fn is_first_copy(&self, id: mqtt::MessageId) -> bool {
@@ -586,10 +589,7 @@ impl ClusterRegistry for Claims {
     }
 
     fn relay(&self, relayed: Relayed) -> Boxed<'_, bool> {
-        match self.this.upgrade() {
-            Some(claims) => Box::pin(claims.relay_to_owner(relayed)),
-            None => Box::pin(std::future::ready(false)),
-        }
+        self.with_handle(|claims| claims.relay_to_owner(relayed))
     }
 
     fn collect(&self, previous: String, client_id: Arc<str>, epoch: Epoch) -> Boxed<'_, ()> {
@@ -597,10 +597,7 @@ impl ClusterRegistry for Claims {
     }
 
     fn barrier(&self, node: String) -> Boxed<'_, bool> {
-        match self.this.upgrade() {
-            Some(claims) => Box::pin(claims.await_barrier(node)),
-            None => Box::pin(std::future::ready(false)),
-        }
+        self.with_handle(|claims| claims.await_barrier(node))
     }
 
     fn last_grant(&self, client_id: Arc<str>) -> Boxed<'_, Option<Epoch>> {

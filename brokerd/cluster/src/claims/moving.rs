@@ -4,7 +4,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use brokerd_base::registry::{Epoch, RelayResult, Relayed};
+use brokerd_base::registry::{ClusterRegistry, Epoch, RelayResult, Relayed};
 use bytes::Bytes;
 use proto::claims::received::How;
 use proto::claims::{self as pb, Drain, Found as FoundWire, LetGo, Lookup, reply, request};
@@ -134,9 +134,8 @@ impl Claims {
     /// Waits until messages on their way to this node have arrived, or time is up. Returns false if a peer that may
     /// still answer has not done so.
     pub(super) async fn drain_peers(self: &Arc<Self>, until: Instant) -> bool {
-        let others: Vec<String> = self.engine.lock().others().map(str::to_owned).collect();
         let mut drains = JoinSet::new();
-        for peer in others {
+        for peer in self.others() {
             let (claims, node) = (self.clone(), self.node.clone());
             // A silent or disconnected peer must not delay this longer. With a shared store, its remaining messages are
             // forwarded as they arrive.

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use brokerd_base::registry::Epoch;
+use brokerd_base::registry::{ClusterRegistry, Epoch};
 use proto::claims::{self as pb, Done, reply, request};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, timeout};
@@ -14,9 +14,8 @@ impl Claims {
     /// the session, or if a node is down and may be serving the client.
     pub(super) async fn has_later_session(self: Arc<Self>, client_id: Arc<str>, epoch: Epoch) -> Option<bool> {
         let until = Instant::now() + self.timeout();
-        let others: Vec<String> = self.engine.lock().others().map(str::to_owned).collect();
         let mut asked = JoinSet::new();
-        for node in others {
+        for node in self.others() {
             let what = request::What::Outdated(pb::Outdated { client_id: client_id.to_string(), epoch: epoch.0 });
             let claims = self.clone();
             asked

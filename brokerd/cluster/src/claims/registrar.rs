@@ -9,15 +9,14 @@ use brokerd_base::registry::{Claim, Epoch, Loss, Refusal};
 use proto::claims::{Done, Granted, Lookup, Superseded, reply, request};
 use tokio::time::{Instant, sleep, timeout_at};
 
-use super::Claims;
 use super::engine::{Decision, LostSession, OwnerInfo, Step};
 use super::lookups::LookupResults;
 use super::send_wills::SYNC_TIMEOUT;
+use super::{Claims, RETRY_DELAYS};
 
 /// Attempts to notify an unresponsive previous owner. The first ones follow quickly, because a lost link reopens
 /// quickly. After the last attempt, the node must announce its sessions, and the response lists those that it has lost.
 const RETRIES: u32 = 14;
-const RETRY_DELAYS: std::ops::RangeInclusive<Duration> = Duration::from_millis(50)..=Duration::from_secs(1);
 
 impl Claims {
     /// Decides a claim as the registrar of its id.
@@ -194,15 +193,16 @@ impl Claims {
     /// its links. If it is the registrar, it may have missed claims and therefore asks all nodes.
     pub(super) async fn has_connected_since(self: Arc<Self>, client_id: Arc<str>, since: Epoch) -> bool {
         let until = Instant::now() + SYNC_TIMEOUT;
-        let (view, others) = {
-            let engine = self.engine.lock();
-            (engine.view(), engine.others().map(str::to_owned).collect())
-        };
+        let view = self.engine.lock().view();
         let registrar = view.registrar(&client_id);
-        let asked: Vec<String> = if *registrar == self.node { others } else { vec![registrar.to_owned()] };
+        let asked = if *registrar == self.node {
+            view.names().filter(|name| *name != registrar).collect()
+        } else {
+            vec![registrar]
+        };
         for node in asked {
             let lookup = request::What::Lookup(Lookup { client_id: client_id.to_string() });
-            let answer = self.call_when_linked(&node, &lookup, until, until).await;
+            let answer = self.call_when_linked(node, &lookup, until, until).await;
             if matches!(answer, Some(reply::What::Found(found)) if found.epoch > since.0) {
                 return true;
             }

@@ -91,15 +91,12 @@ impl Rows {
     }
 
     fn intern(&mut self, name: &str) -> Option<u16> {
-        let at = self.owners.iter().position(|owner| **owner == *name).unwrap_or_else(|| {
+        let known = self.owners.iter().position(|owner| **owner == *name);
+        let index = u16::try_from(known.unwrap_or(self.owners.len())).ok()?;
+        if known.is_none() {
             self.owners.push(Arc::from(name));
-            self.owners.len() - 1
-        });
-        let index = u16::try_from(at).ok();
-        if index.is_none() {
-            self.owners.truncate(at);
         }
-        index
+        Some(index)
     }
 }
 

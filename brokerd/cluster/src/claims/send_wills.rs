@@ -5,7 +5,7 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use brokerd_base::metrics::Metric;
-use brokerd_base::registry::{Epoch, LastWill, Loss, Owned, client_of, event_order};
+use brokerd_base::registry::{ClusterRegistry, Epoch, LastWill, Loss, Owned, client_of, event_order};
 use mqtt::MessageId;
 use platform::hash::HashMap;
 use proto::claims::{Done, Entrust, reply, request};
@@ -67,8 +67,8 @@ impl Claims {
     /// Returns false if the node did not answer. A new announcement then repeats everything.
     pub(super) async fn replicate_to(self: &Arc<Self>, executor: &str, wills: &[LastWill], until: Instant) -> bool {
         let is_told = self.call_raw(executor, self.wills_request(wills, Vec::new()), until).await.is_some();
-        if !is_told && self.engine.lock().reset_announced(executor) {
-            self.spawn_announcer(executor.to_owned(), self.timeout);
+        if !is_told {
+            self.announce_again(executor);
         }
         is_told
     }
@@ -113,9 +113,8 @@ impl Claims {
 
     /// Withdraws all wills of this node before it leaves, because its clients stay connected to it.
     pub async fn take_wills_along(&self) {
-        let others: Vec<String> = self.engine.lock().others().map(str::to_owned).collect();
         let all = Entrust { withdraws_all: true, ..Entrust::default() };
-        for other in others {
+        for other in self.others() {
             let until = Instant::now() + self.timeout();
             let _ = self.call_raw(&other, request::What::Entrust(all.clone()), until).await; // silent: it may send them
         }

@@ -15,8 +15,8 @@ impl View {
     pub(super) fn new(mut names: Vec<String>) -> Self {
         names.sort_unstable();
         names.dedup();
-        let hash = mix(names.iter().fold(FNV_OFFSET, |hash, name| fnv(fnv(hash, name.as_bytes()), &[0xff])));
-        let nodes = names.into_iter().map(|name| (fnv(FNV_OFFSET, name.as_bytes()), name));
+        let hash = mix(fnv1a(names.iter().flat_map(|name| name.bytes().chain([0xff]))));
+        let nodes = names.into_iter().map(|name| (fnv1a(name.bytes()), name));
         let nodes = nodes.map(|(hash, name)| (name, mix(hash))).collect();
         Self { nodes, hash }
     }
@@ -60,7 +60,7 @@ impl View {
 
     /// A change of the view runs this for every session, so the loop has no branch that depends on a hash.
     fn best_node(&self, client_id: &str, except: Option<usize>) -> Option<&str> {
-        let (id, mut best) = (fnv(FNV_OFFSET, client_id.as_bytes()), (0, usize::MAX));
+        let (id, mut best) = (fnv1a(client_id.bytes()), (0, usize::MAX));
         for (place, (_, node)) in self.nodes.iter().enumerate().filter(|(place, _)| Some(*place) != except) {
             let hash = mix(node ^ id);
             best = std::hint::select_unpredictable(hash >= best.0, (hash, place), best);
@@ -69,10 +69,8 @@ impl View {
     }
 }
 
-const FNV_OFFSET: u64 = 0xcbf2_9ce4_8422_2325;
-
-fn fnv(hash: u64, bytes: &[u8]) -> u64 {
-    bytes.iter().fold(hash, |hash, byte| (hash ^ u64::from(*byte)).wrapping_mul(0x0100_0000_01b3))
+pub(crate) fn fnv1a(bytes: impl Iterator<Item = u8>) -> u64 {
+    bytes.fold(0xcbf2_9ce4_8422_2325, |hash, byte| (hash ^ u64::from(byte)).wrapping_mul(0x0100_0000_01b3))
 }
 
 /// The finalizer of splitmix64. FNV alone gives short names similar high bits.

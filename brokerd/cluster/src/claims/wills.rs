@@ -33,6 +33,7 @@ pub(super) struct OrphanedWill {
 /// The order in which wills are due. The number distinguishes equal times.
 type DueKey = (Instant, u64);
 
+#[derive(Default)]
 pub(super) struct Wills {
     by_owner: HashMap<Arc<str>, HashMap<Arc<str>, StoredWill>>,
     due: BTreeMap<DueKey, OrphanedWill>,
@@ -46,8 +47,7 @@ pub(super) struct Wills {
 
 impl Wills {
     pub(super) fn new(limit: usize) -> Self {
-        let (by_owner, due, by_client) = (HashMap::default(), BTreeMap::new(), HashMap::default());
-        Self { by_owner, due, by_client, sequence: 0, bytes: 0, limit, withdrawn: Recent::default() }
+        Self { limit, ..Self::default() }
     }
 
     #[cfg(test)]
@@ -83,11 +83,7 @@ impl Wills {
 
     /// A node that seemed to have failed still has the client, so its will is not due.
     fn cancel_due(&mut self, owner: &str, client_id: &str, epoch: Epoch) {
-        let Some(turn) = self.by_client.get(client_id).copied() else { return };
-        let is_it = self.due.get(&turn).is_some_and(|it| it.will.epoch <= epoch && &*it.owner == owner);
-        if is_it {
-            self.remove_due(turn);
-        }
+        self.remove_due_if(client_id, |orphan| orphan.will.epoch <= epoch && &*orphan.owner == owner);
     }
 
     pub(super) fn withdraw(&mut self, owner: &str, client_id: &str, epoch: Epoch) {
@@ -125,9 +121,7 @@ impl Wills {
     /// Handles a completed announcement of a node. Wills from earlier starts of this node become due.
     pub(super) fn on_announced(&mut self, owner: &str, instance: u64) {
         let Some((name, mut wills)) = self.by_owner.remove_entry(owner) else { return };
-        let earlier: Vec<StoredWill> =
-            wills.extract_if(|_, held| held.instance != instance).map(|(_, held)| held).collect();
-        earlier.into_iter().for_each(|held| self.schedule(&name, held));
+        wills.extract_if(|_, held| held.instance != instance).for_each(|(_, held)| self.schedule(&name, held));
         if !wills.is_empty() {
             self.by_owner.insert(name, wills);
         }
@@ -153,6 +147,11 @@ impl Wills {
         Some(orphan)
     }
 
+    fn remove_due_if(&mut self, client_id: &str, matches: impl Fn(&OrphanedWill) -> bool) -> Option<OrphanedWill> {
+        let turn = *self.by_client.get(client_id)?;
+        if matches(self.due.get(&turn)?) { self.remove_due(turn) } else { None }
+    }
+
     /// Applies a granted claim. Returns whether it cancels a will. Only a will with a delay can be cancelled. A clean
     /// start ends the old session and thus does not cancel the will (5.0 section 3.1.3.2.2).
     pub(super) fn on_claim(&mut self, client_id: &str, epoch: Epoch, is_clean: bool) -> bool {
@@ -163,15 +162,8 @@ impl Wills {
                 held.due = None;
             });
         }
-        let Some(turn) = self.by_client.get(client_id).copied() else { return false };
-        if self.due.get(&turn).is_none_or(|orphan| orphan.will.epoch >= epoch) {
-            return false;
-        }
-        let is_void = !is_clean && self.due.get(&turn).is_some_and(|orphan| orphan.can_be_cancelled);
-        if is_void {
-            self.remove_due(turn);
-        }
-        is_void
+        let is_void = |orphan: &OrphanedWill| orphan.will.epoch < epoch && orphan.can_be_cancelled;
+        !is_clean && self.remove_due_if(client_id, is_void).is_some()
     }
 
     /// Takes the wills to send before a client is admitted. These belong to failed nodes. If the client's last node is
@@ -180,11 +172,7 @@ impl Wills {
         let (mut called, is_clean) = (Vec::new(), loss.is_clean);
         let is_orphan_due =
             |orphan: &OrphanedWill| orphan.will.epoch < loss.epoch && (is_clean || !orphan.can_be_cancelled);
-        if let Some(turn) = self.by_client.get(client_id).copied()
-            && self.due.get(&turn).is_some_and(is_orphan_due)
-        {
-            called.extend(self.remove_due(turn).map(|orphan| orphan.will));
-        }
+        called.extend(self.remove_due_if(client_id, is_orphan_due).map(|orphan| orphan.will));
         if is_owner_silent {
             let is_due = |held: &StoredWill| held.will.epoch < loss.epoch && (is_clean || held.will.delay().is_zero());
             for wills in self.by_owner.values_mut() {

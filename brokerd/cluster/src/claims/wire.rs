@@ -8,7 +8,7 @@ use brokerd_base::metrics::Metric;
 use brokerd_base::registry::{Clock, Epoch, Holder, LastWill, Owned};
 use bytes::Bytes;
 use mqtt::session::Will;
-use mqtt::{Message as MqttMessage, Qos, codec, topic};
+use mqtt::{Message as MqttMessage, MessageId, Qos, codec, topic};
 use prost::Message;
 use proto::claims::{self as pb, Refused, Reply, Request, reply, request};
 use tokio::time::{Instant, timeout_at};
@@ -100,14 +100,13 @@ pub(crate) fn decode_request(body: Bytes, clock: &Clock, protocol: u32) -> Resul
     clock.merge(request.hlc).map_err(|error| error.to_string())?;
     let is_known = |what: &request::What| protocol >= min_version(what);
     let what = request.what.filter(is_known).ok_or("unknown request")?;
+    let check_epoch = |epoch| clock.merge(epoch).map_err(|error| format!("invalid epoch: {error}"));
     match &what {
         request::What::Claim(claim) => {
             check_id(&claim.client_id)?;
             clock.merge(claim.known).map_err(|error| format!("invalid known epoch: {error}"))?;
         }
-        request::What::Superseded(superseded) => {
-            clock.merge(superseded.epoch).map_err(|error| format!("invalid epoch: {error}"))?;
-        }
+        request::What::Superseded(superseded) => check_epoch(superseded.epoch)?,
         request::What::Announce(announce) => check_page(&announce.owned)?,
         request::What::Release(release) => check_page(&release.owned)?,
         request::What::Relay(relay) => check_id(&relay.client_id)?,
@@ -119,19 +118,17 @@ pub(crate) fn decode_request(body: Bytes, clock: &Clock, protocol: u32) -> Resul
             if wills.len() > PAGE_ITEMS {
                 return Err(format!("{} wills in one page", wills.len()));
             }
-            for will in wills {
-                clock.merge(will.epoch).map_err(|error| format!("invalid epoch: {error}"))?;
-            }
+            wills.iter().try_for_each(|will| check_epoch(will.epoch))?;
         }
         request::What::Fetch(pb::Fetch { client_id, epoch, .. })
         | request::What::Take(pb::Take { client_id, epoch, .. }) => {
             check_id(client_id)?;
-            clock.merge(*epoch).map_err(|error| format!("invalid epoch: {error}"))?;
+            check_epoch(*epoch)?;
         }
         request::What::FetchCopy(pb::FetchCopy { fetch, .. }) => {
             let fetch = fetch.as_ref().ok_or("what to fetch is missing")?;
             check_id(&fetch.client_id)?;
-            clock.merge(fetch.epoch).map_err(|error| format!("invalid epoch: {error}"))?;
+            check_epoch(fetch.epoch)?;
         }
         request::What::Lookup(_)
         | request::What::AnnounceDone(_)
@@ -175,6 +172,14 @@ pub(crate) fn from_wire(owned: Vec<pb::Owned>) -> Vec<Owned> {
         Owned { client_id, epoch: Epoch(epoch), holder: Holder(holder) }
     };
     owned.into_iter().map(from_wire).collect()
+}
+
+pub(crate) fn encode_mark(id: MessageId) -> pb::Mark {
+    pb::Mark { origin: id.origin, worker: id.worker.into(), sequence: id.sequence }
+}
+
+pub(crate) fn decode_mark(mark: pb::Mark) -> Option<MessageId> {
+    Some(MessageId { origin: mark.origin, worker: u16::try_from(mark.worker).ok()?, sequence: mark.sequence })
 }
 
 pub(super) fn encode_will(last: &LastWill) -> pb::Will {

@@ -20,13 +20,9 @@ use super::{DEADLINE, Discovery, Found, MAX_ADDRESSES, with_timeout};
 const SECOND_FAMILY_TIMEOUT: Duration = Duration::from_millis(1_500);
 const SRV_TARGET_TIMEOUT: Duration = Duration::from_millis(2_500);
 
-pub(super) struct Dns(config::Dns);
+pub(super) struct Dns(pub(super) config::Dns);
 
 impl Dns {
-    pub(super) const fn new(settings: config::Dns) -> Self {
-        Self(settings)
-    }
-
     async fn query(&self) -> Result<Vec<SocketAddr>, String> {
         // Read the file each time, because it may have changed.
         let conf = self.0.server.map_or_else(ResolvConf::from_system, ResolvConf::with_server);
@@ -40,10 +36,7 @@ impl Dns {
                 return last;
             }
         }
-        match last? {
-            nothing if nothing.is_empty() => Err("it has no addresses".to_owned()),
-            found => Ok(found),
-        }
+        last.and_then(|_| Err("it has no addresses".to_owned()))
     }
 }
 

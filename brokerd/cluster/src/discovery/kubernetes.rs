@@ -22,13 +22,9 @@ const SLICES_PER_PAGE: usize = 50;
 /// How often one poll restarts the list after its continue token has expired.
 const MAX_ATTEMPTS: usize = 3;
 
-pub(super) struct Kubernetes(config::Kubernetes);
+pub(super) struct Kubernetes(pub(super) config::Kubernetes);
 
 impl Kubernetes {
-    pub(super) const fn new(settings: config::Kubernetes) -> Self {
-        Self(settings)
-    }
-
     /// If a list fails midway, the result includes what was read before.
     async fn query(&self) -> Result<Found, String> {
         let settings = &self.0;
@@ -58,14 +54,7 @@ impl Kubernetes {
     async fn list(&self, path: &str, authorization: &str) -> (Vec<Value>, Option<http::HttpError>) {
         let (mut slices, mut page) = (Vec::new(), path.to_owned());
         loop {
-            let answer = http::fetch_json(http::HttpRequest {
-                base: &self.0.api,
-                ca_file: Some(&self.0.ca_file),
-                path: &page,
-                authorization: Some(authorization.to_owned()),
-                ..http::HttpRequest::default()
-            });
-            let mut answer = match answer.await {
+            let mut answer = match get(&self.0, &page, authorization).await {
                 Ok(answer) => answer,
                 Err(trouble) => return (slices, Some(trouble)),
             };
@@ -81,6 +70,17 @@ impl Kubernetes {
             }
         }
     }
+}
+
+async fn get(settings: &config::Kubernetes, path: &str, authorization: &str) -> Result<Value, http::HttpError> {
+    let request = http::HttpRequest {
+        base: &settings.api,
+        ca_file: Some(&settings.ca_file),
+        path,
+        authorization: Some(authorization.to_owned()),
+        ..http::HttpRequest::default()
+    };
+    http::fetch_json(request).await
 }
 
 /// The namespace, and the value of the header `Authorization`.
@@ -100,15 +100,9 @@ pub async fn statefulset_replicas(settings: &config::Kubernetes, name: &str) -> 
     let ask = async {
         let (namespace, authorization) = credentials(settings).await?;
         let path = format!("/apis/apps/v1/namespaces/{namespace}/statefulsets/{name}/scale");
-        let answer = http::fetch_json(http::HttpRequest {
-            base: &settings.api,
-            ca_file: Some(&settings.ca_file),
-            path: &path,
-            authorization: Some(authorization),
-            ..http::HttpRequest::default()
-        });
+        let answer = get(settings, &path, &authorization).await.map_err(|trouble| trouble.why)?;
         // The API omits a 0.
-        Ok(answer.await.map_err(|trouble| trouble.why)?["spec"]["replicas"].as_u64().unwrap_or(0))
+        Ok(answer["spec"]["replicas"].as_u64().unwrap_or(0))
     };
     with_timeout(DEADLINE, ask).await
 }
@@ -207,7 +201,7 @@ mod tests {
 
     fn discovery_for(api: String, token: &tempfile::NamedTempFile) -> Kubernetes {
         std::fs::write(token.path(), "token\n").unwrap();
-        Kubernetes::new(config::Kubernetes {
+        Kubernetes(config::Kubernetes {
             namespace: Some("mqtt".into()),
             service: "brokerd".into(),
             port_name: "gossip".into(),

@@ -82,9 +82,9 @@ pub struct LocalNode {
 pub fn from_config(settings: &config::Discovery, own: &LocalNode) -> Option<Box<dyn Discovery>> {
     match settings {
         config::Discovery::Static => None,
-        config::Discovery::Dns(dns) => Some(Box::new(dns::Dns::new(dns.clone()))),
+        config::Discovery::Dns(dns) => Some(Box::new(dns::Dns(dns.clone()))),
         config::Discovery::Etcd(etcd) => Some(Box::new(etcd::Etcd::new(etcd.clone(), own))),
-        config::Discovery::Kubernetes(kubernetes) => Some(Box::new(kubernetes::Kubernetes::new(kubernetes.clone()))),
+        config::Discovery::Kubernetes(kubernetes) => Some(Box::new(kubernetes::Kubernetes(kubernetes.clone()))),
     }
 }
 

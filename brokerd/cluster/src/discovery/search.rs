@@ -205,10 +205,7 @@ impl Poller {
         };
         let (at, sights) = &self.results;
         sights.send_if_modified(|sights| {
-            let Some(known) = sights.get_mut(*at).map(|(_, known)| known) else { return false };
-            let is_new = *known != sight;
-            *known = sight;
-            is_new
+            sights.get_mut(*at).is_some_and(|(_, known)| std::mem::replace(known, sight) != *known)
         });
     }
 }

@@ -73,10 +73,6 @@ impl Codec {
         is_fed
     }
 
-    pub(super) const fn is_fed(&self) -> bool {
-        self.expected_until.is_some()
-    }
-
     /// The message for the bytes fed before, or `None` if they are invalid. Cancel-safe: call it again.
     pub(super) async fn decoded(&mut self) -> anyhow::Result<Option<ChitchatEnvelope>> {
         let Some(until) = self.expected_until else {
@@ -202,7 +198,7 @@ mod tests {
         let mut codec = Codec::open().await.unwrap();
         assert!(codec.feed(&syn));
         drop(Box::pin(codec.decoded()));
-        assert!(codec.is_fed());
+        assert!(codec.expected_until.is_some());
         assert!(codec.decoded().await.unwrap().is_some());
     }
 }

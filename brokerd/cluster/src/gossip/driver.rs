@@ -136,8 +136,7 @@ struct Throttle {
 
 impl Throttle {
     fn new(gap: Duration) -> Self {
-        let (not_before, is_requested) = (Instant::now(), false);
-        Self { gap, not_before, is_requested }
+        Self { gap, not_before: Instant::now(), is_requested: false }
     }
     const fn request(&mut self) {
         self.is_requested = true;

@@ -8,7 +8,7 @@ use std::net::SocketAddr;
 use std::str::FromStr;
 use std::sync::Arc;
 
-use chitchat::{Chitchat, ChitchatId, NodeState};
+use chitchat::{Chitchat, ChitchatId};
 
 const MAX_NAME: usize = 255;
 const MAX_VERSION: usize = 64;
@@ -119,7 +119,7 @@ pub(super) fn view(chitchat: &Chitchat) -> (BTreeMap<String, GossipMember>, Unus
         if state.num_key_values() == 0 {
             continue;
         }
-        match from_state(id, state, is_alive(chitchat, id)) {
+        match parse(id, |key| state.get(key), is_alive(chitchat, id)) {
             Ok(member) => {
                 let is_newer = members.get(&member.name).is_none_or(|known| known.generation < member.generation);
                 if is_newer {
@@ -137,10 +137,6 @@ pub(super) fn view(chitchat: &Chitchat) -> (BTreeMap<String, GossipMember>, Unus
 /// Number of known keys, for all nodes and all of their remembered generations.
 pub(super) fn key_count(chitchat: &Chitchat) -> u64 {
     chitchat.node_states().values().map(|state| state.num_key_values() as u64).sum()
-}
-
-fn from_state(id: &ChitchatId, state: &NodeState, alive: bool) -> Result<GossipMember, String> {
-    parse(id, |key| state.get(key), alive)
 }
 
 pub(super) fn parse<'a>(

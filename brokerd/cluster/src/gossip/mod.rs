@@ -120,18 +120,7 @@ impl Gossip {
             interval,
             metrics,
         });
-        let mut gossip = Self::run((chitchat.clone(), probes), head, (seeds, search, joined_tx), interval, known).await;
-        gossip.tasks.spawn(publish_secret_ids(chitchat, ring, gossip.push.clone()));
-        Ok(gossip)
-    }
 
-    async fn run(
-        (chitchat, probes): (Arc<ChitchatHandle>, Arc<Probes>),
-        head: RouteHead,
-        (seeds, search, joined_tx): (watch::Sender<Vec<String>>, Search, watch::Sender<bool>),
-        interval: Duration,
-        keys: Arc<AtomicU64>,
-    ) -> Self {
         let (changed, push) = (Arc::new(Notify::new()), Arc::new(Notify::new()));
         let notify = changed.clone();
         // Use the empty prefix. For others, chitchat slices every key after its first byte.
@@ -150,7 +139,7 @@ impl Gossip {
             members: members_tx,
             unusable: unusable_tx,
             interval,
-            keys,
+            keys: known,
             greetings: greeting::Greetings::default(),
             last_checksum: None,
         };
@@ -159,7 +148,8 @@ impl Gossip {
         let own_name = chitchat.chitchat_id().node_id.to_string();
         tasks.spawn(watch_for_others(members.clone(), own_name, joined_tx));
         tasks.spawn(driver.run());
-        Self {
+        tasks.spawn(publish_secret_ids(chitchat.clone(), ring, push.clone()));
+        Ok(Self {
             chitchat: Some(chitchat),
             members,
             unusable,
@@ -170,7 +160,7 @@ impl Gossip {
             search,
             tasks,
             _on_change: Some(on_change),
-        }
+        })
     }
 
     /// The current members, including this node, and all changes.
@@ -193,11 +183,7 @@ impl Gossip {
 
     /// Publishes the head of this node's route table, if it has changed, at most once a second.
     pub async fn set_head(&self, head: RouteHead) {
-        self.head.send_if_modified(|published| {
-            let is_new = *published != head;
-            *published = head;
-            is_new
-        });
+        self.head.send_if_modified(|published| std::mem::replace(published, head) != head);
     }
 
     /// Gossips with an address now, whether it belongs to a member or not.

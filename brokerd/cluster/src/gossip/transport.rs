@@ -174,7 +174,7 @@ impl Socket for SealedSocket {
     async fn recv(&mut self) -> anyhow::Result<RecvOutcome> {
         loop {
             if let Some((from_addr, num_bytes_received)) = self.being_decoded {
-                let decoded = if self.codec.is_fed() { self.codec.decoded().await? } else { None };
+                let decoded = self.codec.decoded().await?;
                 self.being_decoded = None;
                 match decoded {
                     Some(envelope) => {

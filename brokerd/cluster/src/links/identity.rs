@@ -17,8 +17,8 @@ const EXPORTER: &[u8] = b"brokerd peer v1";
 /// The side that authenticates. The role is part of the proof, which prevents reflection attacks.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Role {
-    Dialer,
-    Acceptor,
+    Dialer = 1,
+    Acceptor = 2,
 }
 
 pub(crate) struct Identity {
@@ -89,12 +89,7 @@ impl Identity {
     }
 
     async fn await_ring(&self, is_so: impl Fn(&Ring) -> bool) {
-        let mut ring = self.ring.subscribe();
-        while !is_so(&ring.borrow_and_update()) {
-            if ring.changed().await.is_err() {
-                std::future::pending::<()>().await; // unreachable: this identity owns the sender
-            }
-        }
+        let _ = self.watch_ring().wait_for(is_so).await; // it cannot fail: this identity owns the sender
     }
 
     /// A node's proof for one TLS session, from these keys and the session's exporter.
@@ -118,10 +113,7 @@ impl Identity {
 
     fn signed_data(&self, exporter: &[u8; 32], role: Role, node: &str, generation: u64) -> Vec<u8> {
         let mut said = exporter.to_vec();
-        said.push(match role {
-            Role::Dialer => 1,
-            Role::Acceptor => 2,
-        });
+        said.push(role as u8);
         for part in [node, &self.cluster] {
             said.extend_from_slice(&(part.len() as u64).to_be_bytes());
             said.extend_from_slice(part.as_bytes());

@@ -93,6 +93,13 @@ impl Core {
         Err(Refusal(Reason::Namesake, why))
     }
 
+    pub(crate) fn refuse_own_name(&self, name: &str) -> Result<(), Refusal> {
+        if name == self.parts.identity.node {
+            return Err(Refusal(Reason::SameName, format!("both nodes are named `{name}`: change `node.name` of one")));
+        }
+        Ok(())
+    }
+
     /// Finds a member by name, or creates it with a free slot.
     pub(crate) fn get_or_add_peer(
         &self,
@@ -101,9 +108,7 @@ impl Core {
         address: SocketAddr,
         now: Instant,
     ) -> Result<Arc<Peer>, Refusal> {
-        if name == self.parts.identity.node {
-            return Err(Refusal(Reason::SameName, format!("both nodes are named `{name}`: change `node.name` of one")));
-        }
+        self.refuse_own_name(name)?;
         self.check_active()?;
         if let Some(peer) = self.peer(name) {
             let is_over = peer.removed.is_cancelled() && peer.status.lock().generation < generation;
@@ -152,7 +157,7 @@ impl Core {
             let Ok(renewed) = self.on_restart(peer, member.generation, member.address, now) else { return };
             peer = renewed;
         }
-        if member.generation >= known {
+        {
             let mut status = peer.status.lock();
             status.apply_gossip(member.alive);
             status.published = Some(member.state);
@@ -161,8 +166,7 @@ impl Core {
             status.secrets.clone_from(&member.secrets);
         }
         let head = Head { version: member.head.version, hash: member.head.hash };
-        let is_linked = peer.status.lock().unlinked_since.is_none();
-        if is_linked && self.needs_snapshot(&peer, member.head.generation, head, now) {
+        if peer.is_linked() && self.needs_snapshot(&peer, member.head.generation, head, now) {
             peer.pending_requests.try_send(peer.pull_request(true));
         }
     }

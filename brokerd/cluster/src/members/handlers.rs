@@ -2,7 +2,6 @@
 
 use std::sync::{Arc, Weak};
 
-use super::core::Core;
 use crate::RequestHandler;
 use crate::claims::Claims;
 
@@ -13,6 +12,4 @@ pub(crate) struct Handlers {
     pub(crate) handoff: Option<Arc<dyn RequestHandler>>,
     /// Weak, because the claims send requests through the core that holds these handlers.
     pub(crate) claims: Weak<Claims>,
-    /// Weak, because the core holds these handlers.
-    pub(crate) core: Weak<Core>,
 }

@@ -66,6 +66,11 @@ pub(crate) struct Peer {
 }
 
 impl Peer {
+    /// Whether the pair of links is open.
+    pub(crate) fn is_linked(&self) -> bool {
+        self.status.lock().unlinked_since.is_none()
+    }
+
     /// Requests the changes since the applied version, or a snapshot.
     pub(crate) fn pull_request(&self, snapshot: bool) -> Body {
         let generation = self.status.lock().generation;

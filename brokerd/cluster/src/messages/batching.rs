@@ -33,9 +33,13 @@ pub(crate) enum SendTime {
     FirstTick,
 }
 
-impl Batching {
-    pub(crate) const OFF: Self = Self::Off { since: None };
+impl Default for Batching {
+    fn default() -> Self {
+        Self::Off { since: None }
+    }
+}
 
+impl Batching {
     /// Decides when `count` new messages are sent, if they may wait.
     pub(crate) fn add(&mut self, count: usize, now: Instant, delay: Duration) -> SendTime {
         match self {
@@ -77,7 +81,7 @@ mod tests {
     /// Simulates 10 s in steps of 100 µs. A message follows `gap` steps after the last one, or with `waits` after that
     /// one was sent. Returns the numbers of messages and frames.
     fn simulate(gap: u32, waits: bool) -> (u32, u32) {
-        let (mut batching, start) = (Batching::OFF, Instant::now());
+        let (mut batching, start) = (Batching::default(), Instant::now());
         let (mut messages, mut frames, mut has_waiting, mut next) = (0, 0, false, 0);
         for step in 0..100_000 {
             let now = start + Duration::from_micros(100) * step;
@@ -106,7 +110,7 @@ mod tests {
 
     #[test]
     fn rare_messages_leave_at_once() {
-        let (mut batching, start) = (Batching::OFF, Instant::now());
+        let (mut batching, start) = (Batching::default(), Instant::now());
         for number in 0..100 {
             assert_eq!(batching.add(1, start + DELAY * number, DELAY), SendTime::Now);
         }

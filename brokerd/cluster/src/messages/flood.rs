@@ -52,7 +52,7 @@ impl Flood {
 
 /// FNV-1a. It is part of the protocol.
 pub(crate) fn node_id(name: &str) -> u64 {
-    name.bytes().fold(0xcbf2_9ce4_8422_2325, |hash, byte| (hash ^ u64::from(byte)).wrapping_mul(0x0100_0000_01b3))
+    crate::claims::fnv1a(name.bytes())
 }
 
 #[cfg(test)]

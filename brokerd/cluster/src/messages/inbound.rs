@@ -130,15 +130,8 @@ fn for_group(incoming: &Incoming<'_>, index: &Index, group: Arc<str>) -> (u16, D
     };
     let hops = u8::try_from(incoming.sent.hops).unwrap_or(u8::MAX);
     let worker = subscribers.first().map_or(0, |member| member.worker);
-    (
-        worker,
-        Delivery {
-            message,
-            subscribers,
-            shared: Some(GroupDelivery { group, key, hops, floor: incoming.sent.floor }),
-            publisher: 0,
-        },
-    )
+    let shared = Some(GroupDelivery { group, key, hops, floor: incoming.sent.floor });
+    (worker, Delivery { message, subscribers, shared, publisher: 0 })
 }
 
 /// Hands messages to the workers of their local subscribers, in order. `done` is dropped once all are processed, or at

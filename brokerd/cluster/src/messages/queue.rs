@@ -39,7 +39,7 @@ pub(super) struct SentFrame {
     pub(super) is_done: bool,
 }
 
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(crate) struct Queue {
     limit: usize,
     pub(super) waiting: VecDeque<Outbound>,
@@ -69,21 +69,8 @@ pub(crate) struct Acked {
 }
 
 impl Queue {
-    pub(crate) const fn new(limit: usize) -> Self {
-        Self {
-            limit,
-            waiting: VecDeque::new(),
-            sent: VecDeque::new(),
-            bytes: 0,
-            number: 0,
-            framed: 0,
-            resend_after: None,
-            in_doubt_to: 0,
-            away_limit: None,
-            backlog_to: 0,
-            batching: Batching::OFF,
-            urgent_to: 0,
-        }
+    pub(crate) fn new(limit: usize) -> Self {
+        Self { limit, ..Self::default() }
     }
 
     /// Sets whether messages accepted from now on may belong to sessions that have moved.

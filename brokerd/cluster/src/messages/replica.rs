@@ -62,7 +62,6 @@ pub(crate) struct SyncPoint {
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Applied {
-    pub(crate) new: usize,
     /// New changes that were refused, because the store is full or their clock is too far ahead.
     pub(crate) refused: usize,
     pub(crate) store_full: usize,
@@ -86,10 +85,6 @@ impl RetainedReplica {
         }
     }
 
-    pub(crate) fn keeper(&self) -> Option<Arc<dyn RetainedWriter>> {
-        self.keeper.clone()
-    }
-
     pub(crate) fn since(&self) -> u64 {
         self.since.load(Ordering::Acquire)
     }
@@ -108,7 +103,6 @@ impl RetainedReplica {
                 }
             }
         }
-        taken.new = kept.len();
         if let Some(keeper) = self.keeper.as_ref().filter(|_| !kept.is_empty()) {
             let of_disk = keeper.clone();
             let tell = move |is_kept: bool| {

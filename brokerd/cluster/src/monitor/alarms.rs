@@ -69,9 +69,7 @@ impl Core {
         found.extend(time::disputed_offset().map(|seconds| clock_alarm(&self.parts.identity.node, seconds)));
         self.parts.alarms.report("cluster", found, now);
     }
-}
 
-impl Core {
     /// Records a node that was refused for its secret. With several, the alarm names the first until that node is gone.
     pub(crate) fn record_wrong_secret(&self, from: IpAddr, now: Instant) {
         let mut stranger = self.wrong_secret.lock();

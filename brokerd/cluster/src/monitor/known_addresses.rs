@@ -53,19 +53,19 @@ impl KnownPeers {
             self.addresses.retain(|name, _| known.contains(name));
         }
         let addresses: Vec<String> = self.addresses.values().map(SocketAddr::to_string).collect();
-        self.save_tx.send_if_modified(|told| {
-            let is_new = *told != addresses;
-            *told = addresses;
-            is_new
-        });
+        self.save_tx.send_if_modified(|told| std::mem::replace(told, addresses) != *told);
     }
 }
 
-/// Stores each change, until the `KnownPeers` are dropped.
-pub(crate) async fn persist(mut known_peers_rx: watch::Receiver<Vec<String>>, remember: SaveAddresses) {
-    while known_peers_rx.changed().await.is_ok() {
-        let (addresses, remember) = (known_peers_rx.borrow_and_update().clone(), remember.clone());
-        let _ = brokerd_base::blocking(move || remember(&addresses)).await;
+/// Stores each change, until the sender is dropped. `store` may block.
+pub(crate) async fn persist<T>(mut changes: watch::Receiver<T>, store: impl Fn(&T) + Send + Sync + 'static)
+where
+    T: Clone + Send + 'static,
+{
+    let store = Arc::new(store);
+    while changes.changed().await.is_ok() {
+        let (value, store) = (changes.borrow_and_update().clone(), store.clone());
+        let _ = brokerd_base::blocking(move || store(&value)).await; // a panic there was reported where it happened
     }
 }
 

@@ -281,7 +281,7 @@ impl Monitor {
         let is_starting = !*self.ready_tx.borrow();
         let patience = settings.join_timeout + if is_starting { self.core.request_grace() } else { Duration::ZERO };
         let is_late = now.saturating_duration_since(self.started_at) >= patience;
-        let has_links = self.core.all_peers().iter().any(|peer| peer.status.lock().unlinked_since.is_none());
+        let has_links = self.core.all_peers().iter().any(|peer| peer.is_linked());
         let disowned = self.name_refusal();
         let is_disowned = disowned.is_some();
         let trouble = match disowned {

@@ -109,16 +109,9 @@ pub(crate) async fn dial_node(
             Some(Body::Refused(refused)) => return Err(HandshakeError::Refused(refused)),
             _ => return Err(HandshakeError::NotAPeer),
         };
-        let proven = core.parts.identity.verify_proof(
-            &exporter,
-            Role::Acceptor,
-            &welcome.node,
-            welcome.generation,
-            &welcome.proof,
-        );
-        if proven.is_none() {
-            return Err(HandshakeError::BadProof);
-        }
+        let Welcome { node, generation, proof, .. } = &welcome;
+        let proven = core.parts.identity.verify_proof(&exporter, Role::Acceptor, node, *generation, proof);
+        proven.ok_or(HandshakeError::BadProof)?;
         if let Err(error) = core.parts.clock.hear(frame.hlc) {
             return Err(HandshakeError::Rejected(Refusal(Reason::Clock, error.to_string())));
         }
@@ -258,14 +251,11 @@ async fn admit_inner(core: &Core, socket: Incoming) -> Result<Option<Admitted>, 
 /// Checks whether a hello is from a member of the cluster, and returns the secret that it proves. An unauthenticated
 /// node learns only why it is refused.
 fn authenticate(core: &Core, hello: &Hello, exporter: &[u8; 32], stamp: u64) -> Result<Keys, Refusal> {
-    if hello.cluster != core.parts.identity.cluster {
-        return Err(Refusal(
-            Reason::Cluster,
-            format!("this node belongs to cluster `{}`", core.parts.identity.cluster),
-        ));
+    let identity = &core.parts.identity;
+    if hello.cluster != identity.cluster {
+        return Err(Refusal(Reason::Cluster, format!("this node belongs to cluster `{}`", identity.cluster)));
     }
     let is_named = !hello.node.is_empty() && hello.node.len() <= MAX_NAME;
-    let identity = &core.parts.identity;
     let proven = identity.verify_proof(exporter, Role::Dialer, &hello.node, hello.generation, &hello.proof);
     let Some(by) = proven.filter(|_| is_named) else {
         return Err(Refusal(Reason::Secret, "it has another cluster secret".to_owned()));
@@ -285,12 +275,7 @@ async fn register_link(
     hello: &Hello,
     from: IpAddr,
 ) -> Result<Option<(std::sync::Arc<Peer>, LinkPermit)>, Refusal> {
-    if hello.node == core.parts.identity.node {
-        return Err(Refusal(
-            Reason::SameName,
-            format!("both nodes are named `{}`: change `node.name` of one", hello.node),
-        ));
-    }
+    core.refuse_own_name(&hello.node)?;
     if !hello.to.is_empty() && hello.to != core.parts.identity.node {
         return Ok(None);
     }

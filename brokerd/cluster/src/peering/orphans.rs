@@ -164,8 +164,7 @@ impl Core {
             return; // the next check tries again
         }
         // Messages matched before that time must take the same path as earlier ones.
-        let owners = self.handlers.read().claims.upgrade().and_then(|claims| claims.owners());
-        if let Some(owners) = owners {
+        if let Some(owners) = self.local_sessions() {
             owners.end_turns().await;
         }
         self.clear_in_doubt(peer);
@@ -233,8 +232,7 @@ impl Core {
     }
 
     async fn rematch_local(&self, messages: Vec<SharedMessage>) -> bool {
-        let owners = self.handlers.read().claims.upgrade().and_then(|claims| claims.owners());
-        match owners {
+        match self.local_sessions() {
             Some(owners) => owners.rematched(messages).await,
             None => false,
         }

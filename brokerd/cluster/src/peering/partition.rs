@@ -13,6 +13,7 @@ use prost::Message;
 use proto::claims::Mark;
 use tokio::time::{Instant, sleep};
 
+use crate::claims::wire::{decode_mark, encode_mark};
 use crate::links::frames::MAX_BODY;
 use crate::links::requests::Kind;
 use crate::members::core::Core;
@@ -57,8 +58,7 @@ pub(super) async fn run(core: &Core) {
             log.started().await;
             continue;
         }
-        let claims = core.handlers.read().claims.upgrade();
-        if let Some(owners) = claims.and_then(|claims| claims.owners()) {
+        if let Some(owners) = core.local_sessions() {
             owners.end_turns().await; // from now on, a message is in a queue or in the log
         }
         log_unacknowledged(core);
@@ -96,13 +96,13 @@ fn log_unacknowledged(core: &Core) {
 /// Refuses until this node has the routes of the peer. Messages after the end of the log then reach it as usual.
 pub(super) fn handle_read(core: &Core, peer: &Peer, body: Bytes) -> Option<Bytes> {
     let request = Request::decode(body).ok().filter(|_| core.hot.is_in_sync(peer.slot, Instant::now()))?;
-    let (entries, next) = select(core, from_wire(request.after?)?, &request.filters)?;
+    let (entries, next) = select(core, decode_mark(request.after?)?, &request.filters)?;
     let outbound =
         |entry: &LogEntry| Outbound { message: entry.message.clone(), ticket: None, share: None, retained_at: 0 };
     let mut messages = inbound::encode(&entries.iter().map(outbound).collect::<Vec<_>>(), core.time());
     messages.iter_mut().zip(&entries).for_each(|(message, entry)| message.publisher_key = entry.publisher);
-    let positions = entries.iter().map(|entry| to_wire(entry.position)).collect();
-    Some(Page { messages, positions, next: next.map(to_wire) }.encode_to_vec().into())
+    let positions = entries.iter().map(|entry| encode_mark(entry.position)).collect();
+    Some(Page { messages, positions, next: next.map(encode_mark) }.encode_to_vec().into())
 }
 
 fn select(core: &Core, mut after: MessageId, filters: &[String]) -> Option<(Vec<LogEntry>, Option<MessageId>)> {
@@ -144,7 +144,7 @@ pub(super) async fn read(core: &Core, node: NodeTag, after: MessageId, filters: 
     let Some(peer) = core.all_peers().into_iter().find(|peer| NodeTag::of_name(&peer.name) == node) else {
         return LogRead::Unreachable;
     };
-    let request = Request { after: Some(to_wire(after)), filters }.encode_to_vec().into();
+    let request = Request { after: Some(encode_mark(after)), filters }.encode_to_vec().into();
     let answer = peer.pending_requests.request(&peer.name, Kind::PartitionLog, request, READ_TIMEOUT).await;
     match answer.ok().and_then(|body| decode(core, body, after)) {
         Some(page) => page,
@@ -156,24 +156,16 @@ pub(super) async fn read(core: &Core, node: NodeTag, after: MessageId, filters: 
 fn decode(core: &Core, body: Bytes, after: MessageId) -> Option<LogRead> {
     let page = Page::decode(body).ok()?;
     let next = match page.next {
-        Some(next) => Some(from_wire(next).filter(|next| *next > after)?),
+        Some(next) => Some(decode_mark(next).filter(|next| *next > after)?),
         None => None,
     };
     let mut entries = Vec::new();
     for (sent, position) in page.messages.iter().zip(page.positions) {
         match inbound::decode(sent, core.time(), core.parts.max_packet_size()) {
-            Ok(message) => entries.push(LogEntry::new(from_wire(position)?, Arc::new(message), sent.publisher_key)),
+            Ok(message) => entries.push(LogEntry::new(decode_mark(position)?, Arc::new(message), sent.publisher_key)),
             Err(inbound::BadMessage::TooLarge(_)) => core.parts.counters.add(Metric::DeliveryDroppedTooLarge, 1),
             Err(_) => core.parts.counters.add(Metric::PublishError, 1),
         }
     }
     Some(LogRead::Page(entries, next))
-}
-
-fn to_wire(id: MessageId) -> Mark {
-    Mark { origin: id.origin, worker: id.worker.into(), sequence: id.sequence }
-}
-
-fn from_wire(mark: Mark) -> Option<MessageId> {
-    Some(MessageId { origin: mark.origin, worker: u16::try_from(mark.worker).ok()?, sequence: mark.sequence })
 }

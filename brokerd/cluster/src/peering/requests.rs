@@ -3,7 +3,7 @@
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-use brokerd_base::registry::{Boxed, Service};
+use brokerd_base::registry::{Boxed, LocalSessions, Service};
 use bytes::Bytes;
 use prost::Message;
 use proto::peer::{CopyTaken, Request, Response};
@@ -28,7 +28,7 @@ pub(crate) async fn dispatch(handlers: Handlers, core: &Core, peer: &Peer, reque
             }
             kind if kind == Kind::Handoff as u32 => Some(handlers.handoff.as_ref()?.answer(request.body).await),
             kind if kind == Kind::Retained as u32 => retained::answer(core, peer, request.body).await,
-            kind if kind == Kind::Rematch as u32 => Some(handlers.core.upgrade()?.on_rematch(request.body).await),
+            kind if kind == Kind::Rematch as u32 => Some(core.on_rematch(request.body).await),
             kind if kind == Kind::Identities as u32 => Some(handlers.identities.as_ref()?.answer(request.body).await),
             kind if kind == Kind::PartitionLog as u32 => super::partition::handle_read(core, peer, request.body),
             // Without a clear refusal, the old node holds its acknowledgements back for seconds at each attempt.
@@ -69,7 +69,7 @@ impl claims::Peers for ClaimLinks {
 
     fn is_linked(&self, node: &str) -> bool {
         let peer = self.0.upgrade().and_then(|core| core.peer(node));
-        peer.is_some_and(|peer| peer.status.lock().unlinked_since.is_none())
+        peer.is_some_and(|peer| peer.is_linked())
     }
 
     fn may_answer(&self, node: &str) -> bool {
@@ -119,6 +119,11 @@ impl claims::Peers for ClaimLinks {
 }
 
 impl Core {
+    /// The sessions of this node. `None` until the workers have started.
+    pub(crate) fn local_sessions(&self) -> Option<Arc<dyn LocalSessions>> {
+        self.handlers.read().claims.upgrade()?.owners()
+    }
+
     /// Reports that a peer was silent.
     pub(crate) fn record_silence(&self, peer: &Peer) {
         if let Some(claims) = self.handlers.read().claims.upgrade() {

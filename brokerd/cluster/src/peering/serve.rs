@@ -291,7 +291,7 @@ fn receive(core: &Core, peer: &Arc<Peer>, generation: u64, forward: &Forward) {
     }
     let (number, carried_out) = (forward.number, peer.clone());
     let is_wanted = forward.ack;
-    let (count, keeper) = (forward.messages.len(), core.replica.keeper());
+    let (count, keeper) = (forward.messages.len(), core.replica.keeper.clone());
     let done = OnDelivered::new(move |outcome| {
         if is_wanted {
             let mut received = carried_out.received.lock();

@@ -11,7 +11,7 @@ use super::lease::Grants;
 
 /// The waiting tickets, and the versions that each peer was granted and has acknowledged. Tickets wait at most
 /// `timeout` plus the grace of a lease. A session has one SUBACK waiting for each SUBSCRIBE.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(crate) struct Barrier {
     timeout: Duration,
     lease: Duration,
@@ -28,8 +28,7 @@ pub(crate) struct Barrier {
 
 impl Barrier {
     pub(crate) fn new(timeout: Duration, lease: Duration) -> Self {
-        let (peers, waiting, deadlines) = (Vec::new(), BTreeMap::new(), VecDeque::new());
-        Self { timeout, lease, min_deadline: None, peers, waiting, deadlines, next: 0 }
+        Self { timeout, lease, ..Self::default() }
     }
 
     /// Records that a peer gets a lease for a version.
@@ -64,20 +63,13 @@ impl Barrier {
     pub(crate) fn settle(&mut self, now: Instant) -> (Vec<(Ticket, Outcome)>, Option<Instant>) {
         let mut settled = Vec::new();
         let (live, change) = self.live_version(now);
-        while let Some(entry) = self.waiting.first_entry() {
-            if entry.key().0 > live {
-                break;
-            }
+        while let Some(entry) = self.waiting.first_entry().filter(|entry| entry.key().0 <= live) {
             settled.push((entry.remove(), Outcome::Done));
         }
-        while let Some((deadline, key)) = self.deadlines.front().copied() {
-            if deadline > now && self.waiting.contains_key(&key) {
-                break;
-            }
-            self.deadlines.pop_front();
-            if let Some(ticket) = self.waiting.remove(&key) {
-                settled.push((ticket, Outcome::TimedOut));
-            }
+        while let Some((_, key)) =
+            self.deadlines.pop_front_if(|(at, key)| *at <= now || !self.waiting.contains_key(key))
+        {
+            settled.extend(self.waiting.remove(&key).map(|ticket| (ticket, Outcome::TimedOut)));
         }
         let deadline = self.deadlines.front().map(|(deadline, _)| *deadline);
         let next = deadline.map(|deadline| change.map_or(deadline, |change| change.min(deadline)));

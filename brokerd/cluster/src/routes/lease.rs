@@ -89,11 +89,7 @@ impl Lease {
         applied: Option<u64>,
     ) -> Option<Instant> {
         self.length = if length.is_zero() { MIN_DURATION } else { length.min(MAX_DURATION) };
-        while let Some((asked, stamp)) = self.pending.front().copied() {
-            if asked > id {
-                break;
-            }
-            self.pending.pop_front();
+        while let Some((asked, stamp)) = self.pending.pop_front_if(|(asked, _)| *asked <= id) {
             if asked == id {
                 push_bounded(&mut self.unapplied, (version, stamp + self.length + grace));
             }
@@ -112,8 +108,7 @@ impl Lease {
 
     /// Ends the lease, because the session is over or its rows are not trusted.
     pub(crate) fn end(&mut self) {
-        let next = self.next;
-        *self = Self { next, ..Self::default() };
+        *self = Self { next: self.next, ..Self::default() };
     }
 }
 

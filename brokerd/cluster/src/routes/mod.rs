@@ -43,7 +43,7 @@ pub(super) fn digest(filter: &str) -> u128 {
 }
 
 /// The rows and their log. Versions count changes, so the last log entry has version `head.version`.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(super) struct LocalTable {
     head: Head,
     rows: BTreeSet<Arc<str>>,
@@ -55,8 +55,7 @@ pub(super) struct LocalTable {
 
 impl LocalTable {
     pub(super) fn new(log_limit: usize) -> Self {
-        let (rows, weights, log) = (BTreeSet::new(), HashMap::default(), VecDeque::new());
-        Self { head: Head::default(), rows, weights, log, log_bytes: 0, log_limit }
+        Self { log_limit, ..Self::default() }
     }
 
     pub(super) const fn head(&self) -> Head {

@@ -19,10 +19,9 @@ impl Cluster {
     /// Sends a request about views or replicas.
     ///
     /// # Errors
-    /// Like [`Self::request`], and if the other node has no replicas.
+    /// Like [`Self::ask`], and if the other node has no replicas.
     pub async fn ask_handoff(&self, node: &str, request: Bytes, deadline: Duration) -> Result<Bytes, AskError> {
-        let peer = self.shared.core.peer(node).ok_or_else(|| AskError::NotUp(node.to_owned()))?;
-        peer.pending_requests.request(node, Kind::Handoff, request, deadline).await
+        self.request(node, Kind::Handoff, request, deadline).await
     }
 
     pub fn answer_handoff_with(&self, answer: Arc<dyn RequestHandler>) {
@@ -65,8 +64,7 @@ impl Cluster {
     #[must_use]
     pub fn misses_member(&self) -> bool {
         let core = &self.shared.core;
-        core.awaits_members()
-            || core.all_peers().iter().any(|peer| peer.has_sessions() && peer.status.lock().unlinked_since.is_some())
+        core.awaits_members() || core.all_peers().iter().any(|peer| peer.has_sessions() && !peer.is_linked())
     }
 
     #[must_use]
@@ -82,7 +80,7 @@ impl Cluster {
     #[must_use]
     pub fn reaches_member(&self) -> bool {
         let core = &self.shared.core;
-        core.all_peers().iter().any(|peer| core.is_member(peer) && peer.status.lock().unlinked_since.is_none())
+        core.all_peers().iter().any(|peer| core.is_member(peer) && peer.is_linked())
     }
 
     /// Adds a page of the filters in the sealed replica of a fenced node.

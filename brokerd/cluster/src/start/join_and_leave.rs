@@ -277,6 +277,6 @@ impl Cluster {
     }
 
     fn is_unlinked(&self) -> bool {
-        self.shared.core.all_peers().iter().all(|peer| peer.status.lock().unlinked_since.is_some())
+        self.shared.core.all_peers().iter().all(|peer| !peer.is_linked())
     }
 }

@@ -158,7 +158,6 @@ impl Cluster {
             Arc::new(ClaimLinks(Arc::downgrade(&core))),
         );
         core.handlers.write().claims = Arc::downgrade(&claims);
-        core.handlers.write().core = Arc::downgrade(&core);
         let shared = Arc::new(Shared {
             core: core.clone(),
             bound,
@@ -233,8 +232,12 @@ impl Cluster {
     /// # Errors
     /// If the node is not up, or does not answer in time.
     pub async fn ask(&self, node: &str, question: Bytes, deadline: Duration) -> Result<Bytes, AskError> {
+        self.request(node, Kind::Admin, question, deadline).await
+    }
+
+    async fn request(&self, node: &str, kind: Kind, body: Bytes, deadline: Duration) -> Result<Bytes, AskError> {
         let peer = self.shared.core.peer(node).ok_or_else(|| AskError::NotUp(node.to_owned()))?;
-        peer.pending_requests.request(node, Kind::Admin, question, deadline).await
+        peer.pending_requests.request(node, kind, body, deadline).await
     }
 
     /// Sets the handler for requests from other nodes' management APIs.
@@ -245,10 +248,9 @@ impl Cluster {
     /// Sends a request about the table of identities.
     ///
     /// # Errors
-    /// Like [`Self::request`], and if the other node has an earlier version.
+    /// Like [`Self::ask`], and if the other node has an earlier version.
     pub async fn ask_identities(&self, node: &str, question: Bytes, deadline: Duration) -> Result<Bytes, AskError> {
-        let peer = self.shared.core.peer(node).ok_or_else(|| AskError::NotUp(node.to_owned()))?;
-        peer.pending_requests.request(node, Kind::Identities, question, deadline).await
+        self.request(node, Kind::Identities, question, deadline).await
     }
 
     /// Sets the handler for requests about the table of identities.
@@ -259,7 +261,7 @@ impl Cluster {
     /// Whether this node has links to another one.
     #[must_use]
     pub fn hears(&self, node: &str) -> bool {
-        self.shared.core.peer(node).is_some_and(|peer| peer.status.lock().unlinked_since.is_none())
+        self.shared.core.peer(node).is_some_and(|peer| peer.is_linked())
     }
 
     /// The time since the links to a node closed. Zero while they are open.
@@ -436,7 +438,8 @@ impl Shared {
             known_peers,
         };
         let mut tasks = JoinSet::new();
-        tasks.spawn(brokerd_base::boxed(known_addresses::persist(known_peers_rx, self.remember_peers.clone())));
+        let remember = self.remember_peers.clone();
+        tasks.spawn(brokerd_base::boxed(known_addresses::persist(known_peers_rx, move |peers| remember(peers))));
         tasks.spawn(brokerd_base::boxed(monitor.run()));
         tasks.spawn(brokerd_base::boxed(join_and_leave::probe_seeds(
             Arc::downgrade(self),

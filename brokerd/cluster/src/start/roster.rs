@@ -1,11 +1,10 @@
 //! The cluster API for the roster and for draining: which nodes have sessions, and which accept them.
 
-use std::sync::Arc;
-
 use brokerd_base::registry::ClusterRegistry;
 
 use super::Cluster;
 use crate::members::roster::{Members, Roster};
+use crate::monitor::known_addresses::persist;
 
 impl Cluster {
     /// Declares that each node stores its own sessions. Before it serves, this node waits for the `remembered` nodes,
@@ -13,15 +12,9 @@ impl Cluster {
     pub async fn remember_members(&self, remembered: Members, store: impl Fn(&Members) + Send + Sync + 'static) {
         let core = &self.shared.core;
         let others = remembered.into_iter().filter(|(name, _)| *name != core.parts.identity.node);
-        let (roster, mut changes) = Roster::new(others.collect());
+        let (roster, changes) = Roster::new(others.collect());
         *core.roster.lock() = Some(roster);
-        let store = Arc::new(store);
-        self.shared.tasks.lock().await.spawn(brokerd_base::boxed(async move {
-            while changes.changed().await.is_ok() {
-                let (members, store) = (changes.borrow_and_update().clone(), store.clone());
-                let _ = brokerd_base::blocking(move || store(&members)).await; // a panic there was reported where it happened
-            }
-        }));
+        self.shared.tasks.lock().await.spawn(brokerd_base::boxed(persist(changes, store)));
     }
 
     /// Tells the other nodes whether this node moves its sessions to them. It accepts no sessions meanwhile.

@@ -118,24 +118,19 @@ pub(super) struct LostSession {
 
 impl Engine {
     pub(super) fn new(node: String, clock: Arc<Clock>, max_wills_bytes: usize) -> Self {
-        let view = Arc::new(View::new(vec![node.clone()]));
-        let instance = clock.now();
-        let (rows, peers, pending) = (Rows::new(), HashMap::default(), HashMap::default());
-        let wills = Wills::new(max_wills_bytes);
-        let (cancelled, adopted, ended, late_claims) = (0, HashSet::default(), EndedSessions::new(), Recent::default());
         Self {
+            view: Arc::new(View::new(vec![node.clone()])),
             node,
+            instance: clock.now(),
             clock,
-            instance,
-            view,
-            rows,
-            wills,
-            cancelled,
-            peers,
-            adopted,
-            pending,
-            ended,
-            late_claims,
+            rows: Rows::new(),
+            peers: HashMap::default(),
+            pending: HashMap::default(),
+            wills: Wills::new(max_wills_bytes),
+            cancelled: 0,
+            adopted: HashSet::default(),
+            ended: EndedSessions::default(),
+            late_claims: Recent::default(),
             contested: Recent::default(),
             live: Vec::new(),
             pinning: Pinning::Never,

@@ -50,7 +50,7 @@ pub(crate) async fn run(core: Arc<Core>) {
         let peers: Vec<_> = core.all_peers().into_iter().filter(|peer| up.contains(peer.slot)).collect();
         due.retain(|name, _| peers.iter().any(|peer| peer.name == *name));
         for peer in peers {
-            let is_linked = peer.status.lock().unlinked_since.is_none();
+            let is_linked = peer.is_linked();
             let is_due = due.get(&peer.name).is_none_or(|at| *at <= Instant::now());
             let is_new = peer.has_new_link.swap(false, Ordering::AcqRel);
             if !is_linked {
@@ -134,12 +134,9 @@ impl Round<'_> {
         let mut after = None;
         while !buckets.is_empty() {
             let page = self.list(buckets, after, true).await?;
-            let deleted = |head: RetainedHead| {
-                let stamp = Stamp { hlc: head.stamp, node: head.origin };
-                Change { topic: head.topic.into(), stamp, what: Content::Deleted }
-            };
-            let changes: Vec<Change> = page.heads.into_iter().map(deleted).collect();
-            self.apply(changes);
+            let deleted =
+                |head: RetainedHead| Change { stamp: stamp(&head), topic: head.topic.into(), what: Content::Deleted };
+            self.apply(page.heads.into_iter().map(deleted).collect());
             after = page.next;
             if after.is_none() {
                 break;
@@ -159,7 +156,6 @@ impl Round<'_> {
         let mut after = None;
         while !buckets.is_empty() {
             let RetainedPage { heads, next } = self.list(buckets, after.clone(), false).await?;
-            let stamp = |head: &RetainedHead| Stamp { hlc: head.stamp, node: head.origin };
             let theirs: HashMap<Arc<str>, Stamp> =
                 heads.iter().map(|head| (Arc::from(head.topic.as_str()), stamp(head))).collect();
             let is_later =
@@ -251,7 +247,7 @@ impl Round<'_> {
             let topics: Vec<String> = wanted.iter().take(MAX_TOPICS).take_while(fits).cloned().collect();
             let asked = topics.len();
             let fetch = retained_ask::What::Fetch(RetainedFetch { topics });
-            let retained_answer::What::Messages(answer) = self.request(fetch).await? else {
+            let retained_answer::What::Messages(answer) = send_request(self.peer, fetch).await? else {
                 return Err(RoundError::Invalid);
             };
             let answered = answer.answered as usize;
@@ -285,15 +281,15 @@ impl Round<'_> {
     ) -> Result<RetainedPage, RoundError> {
         let buckets = Bytes::copy_from_slice(buckets.as_bytes());
         let list = retained_ask::What::List(RetainedList { buckets, after, deletions });
-        match self.request(list).await? {
+        match send_request(self.peer, list).await? {
             retained_answer::What::Page(page) => Ok(page),
             _ => Err(RoundError::Invalid),
         }
     }
+}
 
-    async fn request(&self, what: retained_ask::What) -> Result<retained_answer::What, RoundError> {
-        send_request(self.peer, what).await
-    }
+const fn stamp(head: &RetainedHead) -> Stamp {
+    Stamp { hlc: head.stamp, node: head.origin }
 }
 
 async fn compare(peer: &Peer, total: u64) -> Result<RetainedState, RoundError> {
