@@ -38,12 +38,14 @@ impl Inner {
     }
 
     pub(super) fn iter_after(&self, after: Option<&str>) -> btree_set::Range<'_, RetainedEntry> {
-        match &after.map(|topic| SearchKey(topic.as_bytes())) {
-            Some(probe) => {
-                self.topics.range::<dyn HasTopic, _>((Bound::Excluded(probe as &dyn HasTopic), Bound::Unbounded))
-            }
-            None => self.topics.range::<dyn HasTopic, _>((Bound::Unbounded, Bound::Unbounded)),
-        }
+        let key = after.map(|topic| SearchKey(topic.as_bytes()));
+        let from = key.as_ref().map_or(Bound::Unbounded, |key| Bound::Excluded(key as &dyn HasTopic));
+        self.topics.range::<dyn HasTopic, _>((from, Bound::Unbounded))
+    }
+
+    /// The entries from `topic` on, which need not exist.
+    pub(super) fn iter_from(&self, topic: &[u8]) -> btree_set::Range<'_, RetainedEntry> {
+        self.topics.range::<dyn HasTopic, _>((Bound::Included(&SearchKey(topic) as &dyn HasTopic), Bound::Unbounded))
     }
 
     /// Sets the content of a topic. A deletion gets no tombstone if the tombstone limit is reached. Returns the new
@@ -63,7 +65,9 @@ impl Inner {
                 self.put(message.clone(), stamp);
                 Content::Message(message)
             }
-            Content::Deleted if self.tombstones.add(topic.into(), stamp, self.serial, learned) => Content::Deleted,
+            Content::Deleted if self.tombstones.add(topic.into(), stamp, self.serial, learned, self.limits) => {
+                Content::Deleted
+            }
             Content::Deleted | Content::Forgotten => {
                 self.tombstones.remove(topic);
                 Content::Forgotten

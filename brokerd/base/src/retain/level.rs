@@ -1,12 +1,11 @@
 //! One level of the tree of retained topics. It skips what is below each branch, so its cost does not grow with the tree.
 
-use std::ops::Bound;
 use std::sync::Arc;
 
 use mqtt::Time;
 use mqtt::message::SharedMessage;
 
-use super::{HasTopic, Retained, SearchKey};
+use super::Retained;
 
 /// Limit for the topics of a page, in bytes.
 const MAX_BYTES: usize = 128 << 10;
@@ -26,12 +25,8 @@ impl Retained {
     #[must_use]
     pub fn level(&self, prefix: &str, from: &str, limit: usize, now: Time) -> Level {
         let (mut level, inner) = (Level::default(), self.inner.read());
-        let starting_at = |topic: &str| {
-            let from = Bound::Included(&SearchKey(topic.as_bytes()) as &dyn HasTopic);
-            inner.topics.range::<dyn HasTopic, _>((from, Bound::Unbounded))
-        };
-        let (mut range, mut steps, mut bytes) =
-            (starting_at(if from.starts_with(prefix) { from } else { prefix }), 0, 0);
+        let first = if from.starts_with(prefix) { from } else { prefix };
+        let (mut range, mut steps, mut bytes) = (inner.iter_from(first.as_bytes()), 0, 0);
         while let Some(kept) = range.next() {
             let topic = kept.message.topic();
             let Some(rest) = topic.strip_prefix(prefix) else { break };
@@ -45,7 +40,7 @@ impl Retained {
                 None => level.messages.push((Arc::clone(&kept.message), kept.stamp.hlc)),
                 Some((name, _)) => {
                     level.branches.push(format!("{prefix}{name}"));
-                    range = starting_at(&format!("{prefix}{name}\0")); // NUL follows `/` in this order
+                    range = inner.iter_from(format!("{prefix}{name}\0").as_bytes()); // NUL follows `/` in this order
                 }
             }
         }

@@ -12,7 +12,6 @@ mod seek;
 mod tests;
 mod tombstones;
 
-use std::ops::Bound;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
@@ -23,11 +22,10 @@ use inner::Inner;
 pub use level::Level;
 use mqtt::Time;
 use mqtt::message::SharedMessage;
-use order::{HasTopic, RetainedEntry, SearchKey};
+use order::{HasTopic, RetainedEntry};
 use parking_lot::RwLock;
 pub use replica::{Head, List};
 use seek::{Seeker, Verdict};
-use tombstones::Tombstones;
 
 /// The number of topics after which a page ends, so that a search with few results does not hold the lock for longer.
 const MAX_SCAN: usize = 2048;
@@ -128,8 +126,7 @@ impl Retained {
     /// The empty set of a node in a cluster, which remembers deletions for `life`.
     #[must_use]
     pub fn replicated(limits: Limits, life: Duration) -> Self {
-        let tombstones = Tombstones::new(limits.max_messages, limits.max_bytes);
-        let inner = Inner { limits, tombstones, digests: Some(Digests::default()), ..Inner::default() };
+        let inner = Inner { limits, digests: Some(Digests::default()), ..Inner::default() };
         Self { tombstone_ttl: Some(life), inner: RwLock::new(inner), ..Self::new(limits) }
     }
 
@@ -185,9 +182,7 @@ impl Retained {
 
     #[must_use]
     pub fn get(&self, topic: &str, now: Time) -> Option<SharedMessage> {
-        let inner = self.inner.read();
-        let kept = inner.topics.get(&SearchKey(topic.as_bytes()) as &dyn HasTopic)?;
-        kept.is_live(now).then(|| Arc::clone(&kept.message))
+        self.message(topic, now).map(|(message, _)| message)
     }
 
     /// At most `limit` messages, but at least one, whose topic matches `filter` and comes after `after`. A topic that
@@ -204,10 +199,7 @@ impl Retained {
             match seeker.check(kept.topic()) {
                 Verdict::Matches if kept.is_live(now) => messages.push(Arc::clone(&kept.message)),
                 Verdict::Matches => {}
-                Verdict::Seek(target) => {
-                    let from = Bound::Included(&SearchKey(target) as &dyn HasTopic);
-                    range = inner.topics.range::<dyn HasTopic, _>((from, Bound::Unbounded));
-                }
+                Verdict::Seek(target) => range = inner.iter_from(target),
                 Verdict::NoMore => break,
             }
             if messages.len() >= limit.max(1) || steps >= MAX_SCAN {
@@ -221,11 +213,7 @@ impl Retained {
     #[must_use]
     pub fn all(&self, after: Option<&str>, limit: usize, now: Time) -> Page {
         let inner = self.inner.read();
-        let range = inner.topics.range::<dyn HasTopic, _>(match &after.map(|topic| SearchKey(topic.as_bytes())) {
-            Some(probe) => (Bound::Excluded(probe as &dyn HasTopic), Bound::Unbounded),
-            None => (Bound::Unbounded, Bound::Unbounded),
-        });
-        let looked_at: Vec<&RetainedEntry> = range.take(limit.max(1)).collect();
+        let looked_at: Vec<&RetainedEntry> = inner.iter_after(after).take(limit.max(1)).collect();
         let live = looked_at.iter().filter(|kept| kept.is_live(now));
         let messages = live.map(|kept| Arc::clone(&kept.message)).collect();
         let last = if looked_at.len() < limit.max(1) { None } else { looked_at.last() };
@@ -239,33 +227,34 @@ impl Retained {
 
     /// Lower limits delete nothing. New topics are refused until the set is below the limits.
     pub fn set_limits(&self, limits: Limits) {
-        let mut inner = self.inner.write();
-        inner.limits = limits;
-        if self.tombstone_ttl.is_some() {
-            inner.tombstones.set_limits(limits.max_messages, limits.max_bytes);
-        }
+        self.inner.write().limits = limits;
     }
 
     /// Removes expired messages in chunks, and passes each chunk to `tell`. `clock` is the time of the hybrid clock.
     /// Returns the number of removed messages.
-    pub fn expire(&self, now: Time, clock: u64, mut tell: impl FnMut(Vec<Change>)) -> usize {
-        let mut removed = 0;
-        loop {
-            let gone = self.inner.write().expire(now, clock, &self.deletion());
-            let count = gone.len();
-            removed += count;
-            if count > 0 {
-                tell(gone);
-            }
-            if count < CHUNK_SIZE {
-                return removed;
-            }
-        }
+    pub fn expire(&self, now: Time, clock: u64, tell: impl FnMut(Vec<Change>)) -> usize {
+        tell_chunks(|| self.inner.write().expire(now, clock, &self.deletion()), tell)
     }
 
     #[must_use]
     pub fn counts(&self) -> Counts {
         let inner = self.inner.read();
         Counts { messages: inner.topics.len(), bytes: inner.bytes, refused: self.refused.load(Ordering::Relaxed) }
+    }
+}
+
+/// Passes chunks to `tell` until one is not full, and returns the number of changes. Only `next_chunk` takes the lock.
+fn tell_chunks(next_chunk: impl Fn() -> Vec<Change>, mut tell: impl FnMut(Vec<Change>)) -> usize {
+    let mut total = 0;
+    loop {
+        let chunk = next_chunk();
+        let count = chunk.len();
+        total += count;
+        if count > 0 {
+            tell(chunk);
+        }
+        if count < CHUNK_SIZE {
+            return total;
+        }
     }
 }

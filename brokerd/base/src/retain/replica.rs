@@ -9,7 +9,7 @@ use platform::hash::HashMap;
 
 use super::digest::{Buckets, Digests};
 use super::order::{HasTopic, RetainedEntry, cmp_by_level};
-use super::{CHUNK_SIZE, Change, Content, Full, Limits, MAX_SCAN, Retained, Stamp};
+use super::{CHUNK_SIZE, Change, Content, Full, Limits, MAX_SCAN, Retained, Stamp, tell_chunks};
 
 /// A topic and its last write, without the message.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -169,25 +169,14 @@ impl Retained {
     }
 
     /// Removes expired tombstones, and passes each chunk to `tell`.
-    pub fn forget_deletions(&self, clock: u64, mut tell: impl FnMut(Vec<Change>)) {
+    pub fn forget_deletions(&self, clock: u64, tell: impl FnMut(Vec<Change>)) {
         let Some(life) = self.tombstone_ttl else { return };
-        loop {
-            let gone: Vec<Change> = {
-                let tombstones = &mut self.inner.write().tombstones;
-                let forgotten = std::iter::from_fn(|| tombstones.pop_expired(clock, life));
-                forgotten
-                    .take(CHUNK_SIZE)
-                    .map(|(topic, stamp)| Change { topic, stamp, what: Content::Forgotten })
-                    .collect()
-            };
-            let is_last = gone.len() < CHUNK_SIZE;
-            if !gone.is_empty() {
-                tell(gone);
-            }
-            if is_last {
-                return;
-            }
-        }
+        let next_chunk = || {
+            let tombstones = &mut self.inner.write().tombstones;
+            let forgotten = std::iter::from_fn(|| tombstones.pop_expired(clock, life)).take(CHUNK_SIZE);
+            forgotten.map(|(topic, stamp)| Change { topic, stamp, what: Content::Forgotten }).collect()
+        };
+        tell_chunks(next_chunk, tell);
     }
 
     /// Lowers stamps above `time` by `excess`. This node issued them while its clock was that far ahead. Other nodes

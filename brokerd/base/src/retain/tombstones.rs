@@ -7,7 +7,7 @@ use std::ops::Bound;
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::Stamp;
+use super::{Limits, Stamp};
 
 #[derive(Clone, Copy, Debug)]
 struct Tombstone {
@@ -21,8 +21,6 @@ pub(super) struct Tombstones {
     /// The topic, and when this node learned of its deletion, by its hybrid clock. The keys are in that order.
     by_age: BTreeMap<u64, (Arc<str>, u64)>,
     bytes: usize,
-    /// The maximum number of tombstones, and their maximum bytes.
-    limits: (usize, usize),
     /// Deletions that were not remembered because of their limit.
     pub(super) unremembered: u64,
     /// Deletions that this node learned of at this time or earlier may be forgotten.
@@ -33,14 +31,6 @@ pub(super) struct Tombstones {
 const TOMBSTONE_OVERHEAD: usize = 160;
 
 impl Tombstones {
-    pub(super) fn new(max_messages: usize, max_bytes: usize) -> Self {
-        Self { limits: (max_messages, max_bytes), ..Self::default() }
-    }
-
-    pub(super) const fn set_limits(&mut self, max_messages: usize, max_bytes: usize) {
-        self.limits = (max_messages, max_bytes);
-    }
-
     pub(super) fn stamp(&self, topic: &str) -> Option<Stamp> {
         self.by_topic.get(topic).map(|tombstone| tombstone.stamp)
     }
@@ -50,9 +40,9 @@ impl Tombstones {
     }
 
     /// Adds a tombstone. Returns false if a limit is reached.
-    pub(super) fn add(&mut self, topic: Arc<str>, stamp: Stamp, serial: u64, learned: u64) -> bool {
+    pub(super) fn add(&mut self, topic: Arc<str>, stamp: Stamp, serial: u64, learned: u64, limits: Limits) -> bool {
         self.remove(&topic);
-        if self.by_topic.len() >= self.limits.0 || self.bytes >= self.limits.1 {
+        if self.by_topic.len() >= limits.max_messages || self.bytes >= limits.max_bytes {
             self.horizon = self.horizon.max(learned);
             self.unremembered += 1;
             return false;
