@@ -70,7 +70,7 @@ pub struct HttpRequest<'a> {
     pub trust: Option<Arc<ClientConfig>>,
     /// The maximum size of the response, in bytes. 0 means 4 MiB.
     pub largest: usize,
-    /// Whether the name may only resolve to addresses that `is_service` accepts.
+    /// Whether the name may only resolve to addresses that `is_allowed_address` accepts.
     pub is_guarded: bool,
     /// A pool of connections to reuse. If a reused connection has broken, the request is repeated on a new one, so the
     /// service may see it twice. Failed connection attempts back off.

@@ -46,7 +46,7 @@ pub struct Overload {
 }
 
 impl Overload {
-    /// `bound` is in bytes; 0 is no limit.
+    /// `limit` is in bytes; 0 is no limit.
     #[must_use]
     pub const fn new(limit: u64) -> Self {
         Self { limit, used: AtomicU64::new(0), step: AtomicU8::new(0) }

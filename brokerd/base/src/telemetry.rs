@@ -98,9 +98,9 @@ impl FormatEvent<Registry, DefaultFields> for CurrentFormat {
         event: &Event<'_>,
     ) -> std::fmt::Result {
         if IS_JSON.load(Ordering::Relaxed) {
-            json::Json.format_event(context, writer, event)
+            json::format_event(writer, event)
         } else {
-            text::Text.format_event(context, writer, event)
+            text::format_event(context, writer, event)
         }
     }
 }

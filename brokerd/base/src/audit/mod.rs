@@ -48,7 +48,7 @@ pub struct Change {
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub names: Vec<String>,
     /// Whether there were many names. Only the files of names contain them.
-    #[serde(skip_serializing_if = "is_false")]
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub is_bulk: bool,
     /// Why the change failed; empty if it succeeded.
     #[serde(skip_serializing_if = "String::is_empty")]
@@ -61,11 +61,6 @@ pub struct Change {
 
 const fn is_zero(number: &u32) -> bool {
     *number == 0
-}
-
-#[expect(clippy::trivially_copy_pass_by_ref, reason = "serde gives a reference")]
-const fn is_false(flag: &bool) -> bool {
-    !*flag
 }
 
 enum WriterCommand {

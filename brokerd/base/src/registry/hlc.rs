@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use tokio::sync::Notify;
 
-use crate::time;
+use crate::time::{self, micros};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("its stamps are {} s ahead of this node's clock, more than `cluster.max_clock_skew`", ahead.as_secs())]
@@ -112,10 +112,6 @@ impl Clock {
 
 fn wall_micros() -> u64 {
     micros(time::wall())
-}
-
-fn micros(time: Duration) -> u64 {
-    u64::try_from(time.as_micros()).unwrap_or(u64::MAX)
 }
 
 #[cfg(test)]

@@ -3,16 +3,12 @@
 use std::fmt::{self, Write};
 
 use serde_json::{Map, Value};
+use tracing::Event;
 use tracing::field::{Field, Visit};
-use tracing::{Event, Subscriber};
 use tracing_subscriber::fmt::format::Writer;
 use tracing_subscriber::fmt::time::{FormatTime, SystemTime};
-use tracing_subscriber::fmt::{FmtContext, FormatEvent, FormatFields};
-use tracing_subscriber::registry::LookupSpan;
 
 use super::modules::to_log_names;
-
-pub(super) struct Json;
 
 struct Fields(Map<String, Value>);
 
@@ -65,17 +61,11 @@ fn base_fields(level: &str, target: &str) -> Fields {
     Fields(own.into_iter().map(|(name, value)| (name.to_owned(), value.into())).collect())
 }
 
-impl<S, N> FormatEvent<S, N> for Json
-where
-    S: Subscriber + for<'a> LookupSpan<'a>,
-    N: for<'a> FormatFields<'a> + 'static,
-{
-    fn format_event(&self, _: &FmtContext<'_, S, N>, mut writer: Writer<'_>, event: &Event<'_>) -> fmt::Result {
-        let about = event.metadata();
-        let mut fields = base_fields(about.level().as_str(), &to_log_names(about.target()));
-        event.record(&mut fields);
-        writer.write_str(&fields.into_line())
-    }
+pub(super) fn format_event(mut writer: Writer<'_>, event: &Event<'_>) -> fmt::Result {
+    let about = event.metadata();
+    let mut fields = base_fields(about.level().as_str(), &to_log_names(about.target()));
+    event.record(&mut fields);
+    writer.write_str(&fields.into_line())
 }
 
 /// A line that is not an event, such as the reason why the process ends.

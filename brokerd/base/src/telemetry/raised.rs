@@ -3,7 +3,7 @@
 
 use std::time::{Duration, Instant};
 
-use crate::time::wall_millis;
+use crate::time::{millis, wall_millis};
 
 const MAX_RAISED: usize = 32;
 
@@ -35,7 +35,7 @@ impl Filters {
         if self.raised.len() >= MAX_RAISED {
             return Err(format!("{MAX_RAISED} modules have extra logging already: wait until one ends"));
         }
-        let until = wall_millis().saturating_add(u64::try_from(lasts.as_millis()).unwrap_or(u64::MAX));
+        let until = wall_millis().saturating_add(millis(lasts));
         self.raised.push(Raised {
             target: target.into(),
             level: level.into(),

@@ -2,15 +2,13 @@
 
 use std::fmt;
 
-use tracing::{Event, Level, Subscriber};
-use tracing_subscriber::fmt::format::Writer;
+use tracing::{Event, Level};
+use tracing_subscriber::Registry;
+use tracing_subscriber::fmt::format::{DefaultFields, Writer};
 use tracing_subscriber::fmt::time::{FormatTime, SystemTime};
-use tracing_subscriber::fmt::{FmtContext, FormatEvent, FormatFields};
-use tracing_subscriber::registry::LookupSpan;
+use tracing_subscriber::fmt::{FmtContext, FormatFields};
 
 use super::modules::to_log_names;
-
-pub(super) struct Text;
 
 fn colour(level: Level) -> &'static str {
     match level {
@@ -24,19 +22,17 @@ fn colour(level: Level) -> &'static str {
 const DIM: &str = "\x1b[2m";
 const RESET: &str = "\x1b[0m";
 
-impl<S, N> FormatEvent<S, N> for Text
-where
-    S: Subscriber + for<'a> LookupSpan<'a>,
-    N: for<'a> FormatFields<'a> + 'static,
-{
-    fn format_event(&self, context: &FmtContext<'_, S, N>, mut writer: Writer<'_>, event: &Event<'_>) -> fmt::Result {
-        let about = event.metadata();
-        let (level, target) = (*about.level(), to_log_names(about.target()));
-        let (dim, colour, end) = if writer.has_ansi_escapes() { (DIM, colour(level), RESET) } else { ("", "", "") };
-        writer.write_str(dim)?;
-        SystemTime.format_time(&mut writer)?;
-        write!(writer, "{end} {colour}{level:>5}{end} {dim}{target}:{end} ")?;
-        context.format_fields(writer.by_ref(), event)?;
-        writeln!(writer)
-    }
+pub(super) fn format_event(
+    context: &FmtContext<'_, Registry, DefaultFields>,
+    mut writer: Writer<'_>,
+    event: &Event<'_>,
+) -> fmt::Result {
+    let about = event.metadata();
+    let (level, target) = (*about.level(), to_log_names(about.target()));
+    let (dim, colour, end) = if writer.has_ansi_escapes() { (DIM, colour(level), RESET) } else { ("", "", "") };
+    writer.write_str(dim)?;
+    SystemTime.format_time(&mut writer)?;
+    write!(writer, "{end} {colour}{level:>5}{end} {dim}{target}:{end} ")?;
+    context.format_fields(writer.by_ref(), event)?;
+    writeln!(writer)
 }

@@ -7,6 +7,8 @@ use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use platform::simulation;
 
+use super::micros;
+
 /// In microseconds. A clock that moves by more than this against the uptime was set. Less is drift.
 const STEP_THRESHOLD: u64 = 1_000_000;
 /// Less drift than this is not recorded.
@@ -73,10 +75,6 @@ pub fn set_back_by() -> Duration {
 fn read_clocks() -> (Duration, u64) {
     let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
     (now, micros(STARTED.elapsed()))
-}
-
-fn micros(time: Duration) -> u64 {
-    u64::try_from(time.as_micros()).unwrap_or(u64::MAX)
 }
 
 impl Clock {

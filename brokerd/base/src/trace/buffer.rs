@@ -7,7 +7,7 @@ use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use super::{Detail, EventContext, Fields, Line, Subject, TraceOptions};
-use crate::time::wall_millis;
+use crate::time::{millis, wall_millis};
 
 /// The limit for the lines of one trace.
 const MAX_BUFFER_BYTES: usize = 4 << 20;
@@ -26,6 +26,7 @@ pub struct Trace {
     buffer: Mutex<LineBuffer>,
 }
 
+#[derive(Default)]
 struct LineBuffer {
     lines: VecDeque<Line>,
     bytes: usize,
@@ -55,16 +56,7 @@ impl Trace {
     pub(super) fn new(options: TraceOptions) -> Self {
         let since = wall_millis();
         let first = since << 20;
-        let kept = LineBuffer {
-            lines: VecDeque::new(),
-            bytes: 0,
-            last: first,
-            first,
-            read: first,
-            lost: 0,
-            followed: VecDeque::new(),
-            ended: None,
-        };
+        let kept = LineBuffer { last: first, first, read: first, ..LineBuffer::default() };
         Self {
             options,
             started: Instant::now(),
@@ -94,9 +86,8 @@ impl Trace {
     /// The start and the end, in milliseconds since 1970. The end may be in the future.
     #[must_use]
     pub fn times(&self) -> (u64, u64) {
-        let lasts = u64::try_from(self.options.lasts.as_millis()).unwrap_or(u64::MAX);
         let ended = self.buffer.lock().ended.map(|(_, at)| at);
-        (self.since, ended.unwrap_or_else(|| self.since.saturating_add(lasts)))
+        (self.since, ended.unwrap_or_else(|| self.since.saturating_add(millis(self.options.lasts))))
     }
 
     /// The number of lines so far, the buffered bytes, and the number of lost lines.
@@ -173,8 +164,7 @@ impl Trace {
     }
 
     pub fn read(&self, after: u64) -> Page {
-        let lasted = u64::try_from(self.started.elapsed().as_millis()).unwrap_or(u64::MAX);
-        self.last_read.store(lasted, Ordering::Relaxed);
+        self.last_read.store(millis(self.started.elapsed()), Ordering::Relaxed);
         let mut kept = self.buffer.lock();
         let after = after.clamp(kept.first, kept.last);
         let gone = kept.last - kept.lines.len() as u64;

@@ -75,17 +75,10 @@ pub const fn disconnect_reason(reason: ReasonCode) -> &'static str {
 }
 
 /// The first items of a list, which may have many thousands, and the number of the others.
-pub(super) fn summarize(all: impl Iterator<Item = String>) -> String {
+pub(super) fn summarize(mut all: impl Iterator<Item = String>) -> String {
     const MAX_ITEMS: usize = 16;
-    let (mut text, mut more) = (String::new(), 0);
-    for (at, one) in all.enumerate() {
-        if at < MAX_ITEMS {
-            text += if at == 0 { "" } else { ", " };
-            text += &one;
-        } else {
-            more += 1;
-        }
-    }
+    let text = all.by_ref().take(MAX_ITEMS).collect::<Vec<_>>().join(", ");
+    let more = all.count();
     if more == 0 { text } else { format!("{text} and {more} more") }
 }
 

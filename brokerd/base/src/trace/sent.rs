@@ -72,18 +72,19 @@ fn read_property(bytes: &[u8]) -> Option<(u8, &[u8], &[u8])> {
     Some((*id, rest.get(..length)?, &rest[length..]))
 }
 
+fn read_properties(mut bytes: &[u8]) -> impl Iterator<Item = (u8, &[u8])> {
+    std::iter::from_fn(move || {
+        let (id, value, behind) = read_property(bytes)?;
+        bytes = behind;
+        Some((id, value))
+    })
+}
+
 /// The value of the first User Property with this name. The properties were checked when they arrived.
-pub(super) fn user_property<'a>(mut properties: &'a [u8], wanted: &str) -> Option<&'a str> {
-    while let Some((id, value, behind)) = read_property(properties) {
-        if id == USER_PROPERTY
-            && let Some((name, value)) = read_string(value)
-            && name == wanted
-        {
-            return read_string(value).map(|(value, _)| value);
-        }
-        properties = behind;
-    }
-    None
+pub(super) fn user_property<'a>(properties: &'a [u8], wanted: &str) -> Option<&'a str> {
+    let pairs = read_properties(properties).filter(|(id, _)| *id == USER_PROPERTY);
+    let (_, value) = pairs.filter_map(|(_, pair)| read_string(pair)).find(|(name, _)| *name == wanted)?;
+    read_string(value).map(|(value, _)| value)
 }
 
 const USER_PROPERTY: u8 = 38;
@@ -145,12 +146,9 @@ impl Sent<'_> {
         let mut alias = None;
         if self.version == Version::V5 {
             let (width, length) = read_varint(rest)?;
-            let mut properties = rest.get(width..width + length)?;
+            let aliases = read_properties(rest.get(width..width + length)?).filter(|(name, _)| *name == TOPIC_ALIAS);
+            alias = aliases.last().and_then(|(_, value)| read_u16(value));
             rest = &rest[width + length..];
-            while let Some((name, value, behind)) = read_property(properties) {
-                alias = if name == TOPIC_ALIAS { read_u16(value) } else { alias };
-                properties = behind;
-            }
         }
         let behind_alias = alias.filter(|_| topic.is_empty()).and_then(named);
         fields.text("topic", behind_alias.unwrap_or_else(|| topic.into()));
@@ -191,20 +189,14 @@ impl Sent<'_> {
         let reason = ReasonCode::from_byte(*self.body.get(at)?)?;
         fields.text_if("reason", Some(reason.text()).filter(|_| reason != ReasonCode::Success));
         let (width, _) = read_varint(self.body.get(at + 1..)?)?;
-        let mut properties = self.body.get(at + 1 + width..)?;
-        while let Some((name, value, behind)) = read_property(properties) {
+        for (name, value) in read_properties(self.body.get(at + 1 + width..)?) {
             let shown = match name {
                 REASON_STRING => "reason_string",
                 SERVER_REFERENCE => "server_reference",
                 ASSIGNED_CLIENT_ID => "assigned_client",
-                _ => "",
+                _ => continue,
             };
-            if let Some((value, _)) =
-                read_string(value).filter(|(value, _)| !shown.is_empty() && *value != reason.text())
-            {
-                fields.text(shown, value);
-            }
-            properties = behind;
+            fields.text_if(shown, read_string(value).map(|(text, _)| text).filter(|text| *text != reason.text()));
         }
         Some(())
     }

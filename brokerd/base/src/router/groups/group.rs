@@ -20,7 +20,7 @@ type SessionKey = (u16, u32);
 const MAX_UNINDEXED: usize = 8;
 
 /// The members are ordered by their [`Presence`].
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(super) struct Group {
     pub(super) shared_filter: Arc<str>,
     /// The version of the route that announced the group to peers.
@@ -42,18 +42,7 @@ pub(super) struct Group {
 
 impl Group {
     pub(super) fn new(shared_filter: Arc<str>) -> Self {
-        Self {
-            shared_filter,
-            version: 0,
-            members: Vec::new(),
-            ends: [0; 2],
-            positions: None,
-            remote: Vec::new(),
-            announced: Weight::default(),
-            node_counter: AtomicU64::new(0),
-            member_counter: AtomicU64::new(0),
-            next_redistribution: AtomicU64::new(0),
-        }
+        Self { shared_filter, ..Self::default() }
     }
 
     pub(super) fn is_empty(&self) -> bool {

@@ -80,10 +80,6 @@ impl<V> ExactFilters<V> {
         self.entries.get(position).map(|entry| (&entry.filter, &entry.value))
     }
 
-    pub(super) fn at_mut(&mut self, position: usize) -> Option<(&Arc<str>, &mut V)> {
-        self.entries.get_mut(position).map(|entry| (&entry.filter, &mut entry.value))
-    }
-
     #[inline]
     fn find(&self, filter: &str, hash: u32) -> Option<usize> {
         let is_it = |at: &u32| *self.entries[*at as usize].filter == *filter;

@@ -17,35 +17,32 @@ pub(super) trait Rows {
     fn len(&self) -> usize;
     /// The number of rows and peer fingerprints.
     fn entries(&self) -> usize;
-    fn remove(&mut self, filter: &str);
     fn at(&self, position: usize) -> Option<(&Arc<str>, &Row)>;
-    fn at_mut(&mut self, position: usize) -> Option<(&Arc<str>, &mut Row)>;
 }
 
-macro_rules! rows {
-    ($map:ident, $entries:expr) => {
-        impl Rows for $map<Row> {
-            fn len(&self) -> usize {
-                self.len()
-            }
-            fn entries(&self) -> usize {
-                $entries(self)
-            }
-            fn remove(&mut self, filter: &str) {
-                self.remove(filter);
-            }
-            fn at(&self, position: usize) -> Option<(&Arc<str>, &Row)> {
-                self.at(position)
-            }
-            fn at_mut(&mut self, position: usize) -> Option<(&Arc<str>, &mut Row)> {
-                self.at_mut(position)
-            }
-        }
-    };
+impl Rows for ExactFilters<Row> {
+    fn len(&self) -> usize {
+        self.len()
+    }
+    fn entries(&self) -> usize {
+        self.len() + self.remote.len()
+    }
+    fn at(&self, position: usize) -> Option<(&Arc<str>, &Row)> {
+        self.at(position)
+    }
 }
 
-rows!(ExactFilters, |exact: &ExactFilters<Row>| exact.len() + exact.remote.len());
-rows!(Trie, Trie::len);
+impl Rows for Trie<Row> {
+    fn len(&self) -> usize {
+        self.len()
+    }
+    fn entries(&self) -> usize {
+        self.len()
+    }
+    fn at(&self, position: usize) -> Option<(&Arc<str>, &Row)> {
+        self.at(position)
+    }
+}
 
 #[derive(Debug, Default)]
 pub(super) struct Shard<T> {
@@ -89,28 +86,6 @@ impl<T: Rows> Shard<T> {
         answer
     }
 
-    /// Removes a peer from all rows that existed at the start, in chunks.
-    pub(super) fn clear_remote(&self, peer: PeerSlot) {
-        let mut end = self.entries();
-        while end > 0 {
-            end = self.write(|rows| {
-                let end = end.min(rows.len());
-                let start = end.saturating_sub(CHUNK_SIZE);
-                for position in (start..end).rev() {
-                    let Some((filter, row)) = rows.at_mut(position) else {
-                        continue;
-                    };
-                    row.set_remote(row.remote().without(peer));
-                    if row.is_empty() {
-                        let filter = Arc::clone(filter);
-                        rows.remove(&filter);
-                    }
-                }
-                start
-            });
-        }
-    }
-
     /// Collects the filters of the rows that are `wanted`, in chunks. A row that exists throughout is found exactly
     /// once.
     pub(super) fn collect(&self, wanted: impl Fn(&Row) -> bool, found: &mut Vec<Arc<str>>) {
@@ -130,6 +105,28 @@ impl<T: Rows> Shard<T> {
             mine.sort_unstable();
             mine.dedup();
             found.append(&mut mine);
+        }
+    }
+}
+
+impl Shard<Trie<Row>> {
+    /// Removes a peer from all rows that existed at the start, in chunks.
+    pub(super) fn clear_remote(&self, peer: PeerSlot) {
+        let mut end = self.entries();
+        while end > 0 {
+            end = self.write(|rows| {
+                let end = end.min(rows.len());
+                let start = end.saturating_sub(CHUNK_SIZE);
+                for position in (start..end).rev() {
+                    let Some((filter, row)) = rows.at_mut(position) else { continue };
+                    row.set_remote(row.remote().without(peer));
+                    if row.is_empty() {
+                        let filter = Arc::clone(filter);
+                        rows.remove(&filter);
+                    }
+                }
+                start
+            });
         }
     }
 }
