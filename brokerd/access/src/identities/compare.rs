@@ -11,7 +11,7 @@ use proto::identities::{Entries, List, answer, ask};
 use tokio::time::Instant;
 
 use super::Identities;
-use super::peers::{Peers, send_request};
+use super::peers::{Peers, VERSION_MISMATCH, send_request};
 
 /// The interval between comparisons with a node whose table was equal.
 const COMPARE_INTERVAL: Duration = Duration::from_secs(10);
@@ -81,13 +81,13 @@ impl Identities {
     pub(super) async fn compare(&self, peers: &dyn Peers, node: &str, former: &Buckets) -> Result<Buckets, String> {
         let own = self.0.table.read().digests.clone();
         let answer::What::Sums(theirs) = send_request(peers, node, ask::What::Compare(own.total)).await? else {
-            return Err(version_mismatch());
+            return Err(VERSION_MISMATCH.to_owned());
         };
         if theirs.buckets.is_empty() {
             return Ok(Buckets::default());
         }
         if theirs.buckets.len() != BUCKETS {
-            return Err(version_mismatch());
+            return Err(VERSION_MISMATCH.to_owned());
         }
         let differing = own.differing(&theirs.buckets);
         let staying = differing.common(former);
@@ -105,7 +105,7 @@ impl Identities {
             let list = List { buckets: buckets.as_bytes().to_vec(), after };
             match send_request(peers, node, ask::What::List(list)).await? {
                 answer::What::Entries(page) => Ok(page),
-                _ => Err(version_mismatch()),
+                _ => Err(VERSION_MISMATCH.to_owned()),
             }
         };
         let mut page = list(String::new()).await?;
@@ -148,8 +148,4 @@ impl Identities {
             tracing::warn!("no other node has compared its user database with this node yet");
         }
     }
-}
-
-fn version_mismatch() -> String {
-    "an answer of another version".to_owned()
 }

@@ -80,7 +80,7 @@ impl Key {
 
     /// The key of an identity, from its [full name](full_name).
     pub(super) fn from_full_name(name: &str) -> Result<Self, BadName> {
-        let (tenant, name) = name.split_once('\0').unwrap_or(("", name));
+        let (tenant, name) = split_tenant(name);
         Self::of_tenant(Kind::Identity, tenant, name)
     }
 
@@ -106,7 +106,12 @@ pub fn full_name<'a>(tenant: &str, name: &'a str) -> Cow<'a, str> {
 /// The part of a full name that the client sends, and that rules contain.
 #[must_use]
 pub fn plain_name(known: &str) -> &str {
-    known.split_once('\0').map_or(known, |(_, name)| name)
+    split_tenant(known).1
+}
+
+/// The tenant and the plain name in a full name.
+pub(crate) fn split_tenant(full_name: &str) -> (&str, &str) {
+    full_name.split_once('\0').unwrap_or(("", full_name))
 }
 
 /// The text of a key for a look-up.

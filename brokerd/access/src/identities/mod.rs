@@ -67,6 +67,7 @@ pub use backup::{BackupRow, Restoring, is_key};
 pub use banned::Banned;
 use brokerd_base::registry::Clock;
 pub use certificate::{Fingerprints, LENGTH as FINGERPRINT};
+pub(crate) use key::split_tenant;
 pub use key::{BadName, EVERYBODY, Key, Kind, MAX_NAME_LEN, full_name, plain_name};
 pub use orders::{NewCredential, Overlap, Refusal};
 use parking_lot::RwLock;
@@ -124,6 +125,13 @@ pub struct NodeResult {
 /// The results of a change: this node first, then the others that were up.
 pub type NodeResults = Vec<NodeResult>;
 
+/// The first 8 bytes of the SHA-256 of these parts. Nodes store and compare it, so every version must compute the same.
+fn hash64(parts: &[&[u8]]) -> u64 {
+    let mut context = ring::digest::Context::new(&ring::digest::SHA256);
+    parts.iter().for_each(|part| context.update(part));
+    u64::from_be_bytes(context.finish().as_ref().first_chunk::<8>().copied().unwrap_or_default())
+}
+
 impl std::fmt::Debug for Identities {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("Identities").field("rows", &self.len()).finish_non_exhaustive()
@@ -133,10 +141,8 @@ impl std::fmt::Debug for Identities {
 impl Identities {
     #[must_use]
     pub fn new(name: &str, clock: Arc<Clock>) -> Self {
-        let digest = ring::digest::digest(&ring::digest::SHA256, name.as_bytes());
-        let node = u64::from_be_bytes(digest.as_ref().first_chunk::<8>().copied().unwrap_or_default());
         Self(Arc::new(Shared {
-            node,
+            node: hash64(&[name.as_bytes()]),
             name: name.to_owned(),
             clock,
             table: RwLock::default(),
@@ -214,7 +220,7 @@ impl Identities {
     /// The row with this [full name](full_name).
     #[must_use]
     pub fn named(&self, kind: Kind, name: &str) -> Option<Row> {
-        let (tenant, name) = name.split_once('\0').unwrap_or(("", name));
+        let (tenant, name) = split_tenant(name);
         self.0.table.read().get(&key::key_text(kind, tenant, name)).filter(row_exists)
     }
 

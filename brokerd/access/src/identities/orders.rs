@@ -4,8 +4,8 @@
 use proto::identities::credential::{Fate, Kind};
 use proto::identities::{About, Credential, Hold, Row, Stamp};
 
-use super::VERSION;
 use super::validity::{expiry_of, is_disabled, is_obsolete, is_valid_at, row_exists};
+use super::{VERSION, hash64};
 pub use crate::compat::in_identities_orders::*;
 
 pub const MAX_CREDENTIALS: usize = 4;
@@ -129,11 +129,9 @@ pub fn add(row: &mut Row, stamp: Stamp, new: NewCredential) -> Result<(), Refusa
 /// repeated.
 pub fn drop_unused(row: &mut Row, label: &str) {
     let is_unused = |one: &&mut Credential| one.adopted == 0 && one.label == label && !one.replaces.is_empty();
-    row.credentials
-        .iter_mut()
-        .filter(|_| !label.is_empty())
-        .filter(is_unused)
-        .for_each(|one| one.fate = Fate::RolledBack.into());
+    if !label.is_empty() {
+        row.credentials.iter_mut().filter(is_unused).for_each(|one| one.fate = Fate::RolledBack.into());
+    }
 }
 
 pub fn revoke(row: &mut Row, id: Option<&str>) -> Result<(), Refusal> {
@@ -193,7 +191,7 @@ pub fn record_first_use(row: &mut Row, stamp: Stamp, id: &str) -> bool {
 pub fn rehash(row: &mut Row, id: &str, hash: Vec<u8>) -> bool {
     let is_it = |one: &&mut Credential| one.id == id && one.kind == Kind::Password as i32 && !one.check.is_empty();
     let Some(one) = row.credentials.iter_mut().find(is_it) else { return false };
-    (one.origin, one.rehashed) = (origin_digest(&one.check), hash);
+    (one.origin, one.rehashed) = (hash64(&[&one.check]), hash);
     true
 }
 
@@ -205,18 +203,13 @@ pub fn replace(row: &mut Row, stamp: Stamp, about: About, new: Option<NewCredent
     }
     let Some(new) = new else { return Ok(()) };
     let is_it = |one: &Credential| {
-        is_valid_at(row, one, stamp.hlc) && (one.check == new.check || one.origin == origin_digest(&new.check))
+        is_valid_at(row, one, stamp.hlc) && (one.check == new.check || one.origin == hash64(&[&new.check]))
     };
     if row.credentials.iter().any(is_it) {
         return Ok(());
     }
     revoke(row, None)?;
     add(row, stamp, new)
-}
-
-fn origin_digest(check: &[u8]) -> u64 {
-    let digest = ring::digest::digest(&ring::digest::SHA256, check);
-    u64::from_be_bytes(digest.as_ref().first_chunk::<8>().copied().unwrap_or_default())
 }
 
 fn check_editable(row: &Row) -> Result<(), Refusal> {
@@ -228,16 +221,11 @@ fn check_editable(row: &Row) -> Result<(), Refusal> {
 
 /// Limits the ended credentials in a row. Those older than all valid ones are replaced by one time, `floor`.
 fn compact(row: &mut Row, now: u64) -> Result<(), Refusal> {
-    let over: Vec<usize> =
-        (0..row.credentials.len()).filter(|at| is_obsolete(row, &row.credentials[*at], now)).collect();
-    let oldest = row.credentials.iter().filter(|one| !is_obsolete(row, one, now)).map(|one| one.made).min();
-    let below: Vec<u64> = over
-        .iter()
-        .map(|at| row.credentials[*at].made)
-        .filter(|made| oldest.is_none_or(|oldest| *made < oldest))
-        .collect();
+    let (ended, standing): (Vec<_>, Vec<_>) = row.credentials.iter().partition(|one| is_obsolete(row, one, now));
+    let oldest = standing.iter().map(|one| one.made).min();
+    let below: Vec<_> = ended.iter().filter(|one| oldest.is_none_or(|oldest| one.made < oldest)).collect();
     if let Some(last) = below.len().checked_sub(ENDED_TO_KEEP + 1) {
-        row.floor = row.floor.max(below[last]);
+        row.floor = row.floor.max(below[last].made);
     }
     row.credentials.retain(|one| one.made > row.floor);
     if row.credentials.len() >= MAX_ROW_CREDENTIALS {

@@ -24,6 +24,7 @@ pub(super) const MAX_MESSAGE_BYTES: usize = 256 << 10;
 const MAX_SCANS: usize = 64;
 /// The limit for each node. The node finds further missed rows by comparing tables.
 const MAX_MISSED_ROWS: usize = 65_536;
+pub(super) const VERSION_MISMATCH: &str = "an answer of another version";
 
 pub trait Peers: Send + Sync {
     fn up(&self) -> Vec<String>;
@@ -39,7 +40,7 @@ pub(super) async fn send_request(peers: &dyn Peers, node: &str, what: ask::What)
     let answered = tokio::time::timeout(TIMEOUT, peers.ask(node, question, TIMEOUT)).await;
     let bytes = answered.map_err(|_| format!("no answer in {} s", TIMEOUT.as_secs()))??;
     let answer = Answer::decode(bytes).ok().and_then(|answer| answer.what);
-    answer.ok_or_else(|| "an answer of another version".to_owned())
+    answer.ok_or_else(|| VERSION_MISMATCH.to_owned())
 }
 
 /// The response to any request on a node without a user database. It reveals nothing.
@@ -76,7 +77,7 @@ impl Identities {
                     heard.error = Some("`auth.identities` is false on that node".to_owned());
                     return heard;
                 }
-                Ok(answer::What::Entries(_)) => heard.error = Some("an answer of another version".to_owned()),
+                Ok(answer::What::Entries(_)) => heard.error = Some(VERSION_MISMATCH.to_owned()),
                 Err(why) => heard.error = Some(why),
             }
             if heard.error.is_some() {

@@ -13,7 +13,7 @@ use super::key::Kind;
 use super::merge::{compare_stamps, merge, normalize};
 use super::orders::next_expiry;
 use super::validity::{reduces_access, row_exists};
-use super::{VERSION, tokens};
+use super::{VERSION, hash64, tokens};
 
 /// The number of rows to read while the lock is held.
 pub(super) const MAX_ROWS_PER_LOCK: usize = 2048;
@@ -136,13 +136,17 @@ impl Table {
             self.has_client_rules = true;
             self.needs_review.insert(key.into()); // even the first such rules can affect connected clients
         }
-        if let Some(end) = bans::next_deadline(key, &next, now).or_else(|| next_expiry(&next, now)) {
-            self.expiries.insert((end, key.into()));
-        }
+        self.schedule_expiry(key, &next, now);
         if self.bans.update(key, Some(&next), now) || tokens::is_token_row(key) || super::rules::is_rule(key) {
             self.needs_review.insert(key.into());
         }
         true
+    }
+
+    fn schedule_expiry(&mut self, key: &str, row: &Row, now: u64) {
+        if let Some(end) = bans::next_deadline(key, row, now).or_else(|| next_expiry(row, now)) {
+            self.expiries.insert((end, key.into()));
+        }
     }
 
     /// The keys of the rows with a certificate or public key of this digest.
@@ -164,9 +168,7 @@ impl Table {
             }
             let Some(row) = self.get(key) else { continue };
             self.bans.update(key, Some(&row), now);
-            if let Some(end) = bans::next_deadline(key, &row, now).or_else(|| next_expiry(&row, now)) {
-                self.expiries.insert((end, key.clone()));
-            }
+            self.schedule_expiry(key, &row, now);
         }
         self.needs_review
             .extend(ended.into_iter().map(|(_, key)| key).filter(|key| !key.starts_with(Kind::Ban.letter())));
@@ -205,9 +207,5 @@ impl Table {
 }
 
 fn digest(key: &str, row: &[u8]) -> u64 {
-    let mut context = ring::digest::Context::new(&ring::digest::SHA256);
-    context.update(key.as_bytes());
-    context.update(&[0xff]); // never occurs in UTF-8
-    context.update(row);
-    u64::from_be_bytes(context.finish().as_ref().first_chunk::<8>().copied().unwrap_or_default())
+    hash64(&[key.as_bytes(), &[0xff], row]) // 0xff never occurs in UTF-8
 }

@@ -48,7 +48,7 @@ impl Identities {
     /// The earliest valid issue time of tokens for this [full name](full_name), in microseconds since 1970.
     #[must_use]
     pub fn tokens_before(&self, name: &str) -> u64 {
-        let (tenant, name) = name.split_once('\0').unwrap_or(("", name));
+        let (tenant, name) = key::split_tenant(name);
         let row = self.0.table.read().get(&key::key_text(Kind::Ban, tenant, &format!("{PREFIX}{name}")));
         row.filter(row_exists).and_then(|row| row.edited).map_or(0, |before| before.hlc)
     }
