@@ -11,7 +11,7 @@ use super::{FailingSource, Policy, config};
 
 #[derive(Debug, Default)]
 pub(super) struct AuthFiles {
-    passwords: Option<PathBuf>,
+    pub(super) passwords: Option<PathBuf>,
     acl: Option<PathBuf>,
     has_presence: bool,
     /// Whether anything other than a rule in a file or in the user database can allow access.
@@ -37,10 +37,6 @@ impl AuthFiles {
         }
     }
 
-    pub(super) fn passwords(&self) -> Option<&Path> {
-        self.passwords.as_deref()
-    }
-
     fn read_users(&self) -> Option<Result<Users, AccessError>> {
         self.passwords.as_deref().map(|path| file::read_passwords(path, Users::parse))
     }
@@ -62,8 +58,8 @@ impl AuthFiles {
         let users = users.map(|new| bad.or_previous(new.map(Arc::new), former.users.clone())).transpose()?;
         let acl = acl.map(|new| bad.or_previous(new.map(Arc::new), former.acl.clone())).transpose()?;
         let rules = Policy { users, acl, has_presence: self.has_presence, ..Policy::default() };
-        let Some((path, line)) = self.acl.as_deref().zip(self.acl_without_users(&rules).and_then(Acl::user_deny_line))
-        else {
+        let deny_line = self.acl_without_users(&rules).and_then(|acl| acl.user_deny_line);
+        let Some((path, line)) = self.acl.as_deref().zip(deny_line) else {
             return Ok(rules);
         };
         let why = "denies access to a user, but without auth.password_file no client has a user name: set \
@@ -158,7 +154,7 @@ fn ineffective_rules(acl: &Acl) -> Option<String> {
     if acl.len() == 0 {
         return Some("auth.acl_file has no rules, so all access is denied".into());
     }
-    let (line, before) = acl.shadowed_deny()?;
+    let (line, before) = acl.shadowed_deny?;
     let why = "because the first matching rule decides";
     Some(format!(
         "auth.acl_file: line {line} has no effect, because line {before} already allows the same, {why}: move it above \

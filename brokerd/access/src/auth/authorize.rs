@@ -4,7 +4,7 @@ use std::net::Ipv4Addr;
 
 use brokerd_config::NoMatch;
 
-use super::acl::{Rule, Subject};
+use super::acl::{Rule, Subject, topic_of};
 use super::backend::TopicAccess;
 use super::permissions::{AuthzQuery, AuthzReply, CacheView, ExternalSource, Source};
 use super::user_permissions::RuleOwner;
@@ -132,8 +132,7 @@ impl Policy {
         say: impl Fn(Decision<'_>) -> T + Copy,
     ) -> T {
         if let Action::Subscribe(filter) = check.action {
-            let plain = mqtt::topic::parse_share_or_queue(filter).map_or(filter, |(_, inner)| inner);
-            if plain.split('/').next() == Some("$rule") && !check.identity.principal.is_bridge() {
+            if topic_of(check.action).split('/').next() == Some("$rule") && !check.identity.principal.is_bridge() {
                 return say(Decision::System);
             }
             let refused = |decided: Decision<'_>| match decided {

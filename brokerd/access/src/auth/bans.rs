@@ -27,8 +27,12 @@ impl Policy {
 
     #[must_use]
     pub fn is_banned(&self, client_id: &str, identity: &Identity) -> bool {
+        self.ban_of_client(client_id, identity).is_some()
+    }
+
+    pub(super) fn ban_of_client(&self, client_id: &str, identity: &Identity) -> Option<Banned> {
         let user = identity.principal.name();
         let of_tenant = || self.ban_of_tenant(identity.tenant(), client_id, user);
-        self.ban_of(identity.ip(), client_id, user).or_else(of_tenant).is_some()
+        self.ban_of(identity.ip(), client_id, user).or_else(of_tenant)
     }
 }

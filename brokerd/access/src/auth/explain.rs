@@ -119,10 +119,7 @@ impl Policy {
                 "the source was asked without the values of a connection: name a connected client with --client-id";
             explained.notes.push(note.into());
         }
-        let user = identity.principal.name();
-        let ban = self.ban_of(identity.ip(), client_id, user);
-        let ban = ban.or_else(|| self.ban_of_tenant(identity.tenant(), client_id, user));
-        explained.notes.extend(ban.map(|ban| format!("banned: {ban}")));
+        explained.notes.extend(self.ban_of_client(client_id, identity).map(|ban| format!("banned: {ban}")));
         explained
     }
 }

@@ -26,7 +26,7 @@ pub(super) struct ExternalLogin {
     pub(super) groups: Vec<String>,
     /// Seconds since 1970, by the wall clock, which the source uses too. The connection ends then.
     pub(super) expires_at: Option<u64>,
-    /// When the token was issued, in microseconds since 1970; `None` for a backend login.
+    /// When the token was issued, in microseconds since 1970; 0 without `iat`, and `None` for a backend login.
     pub(super) issued_at: Option<u64>,
     /// The upper bound of the client's permissions.
     pub(super) acl: Option<LoginAcl>,

@@ -53,6 +53,11 @@ impl Hash {
     }
 }
 
+/// False if `text` is not a valid hash.
+pub(super) fn verify(text: &str, password: &[u8], memory: &mut Vec<Block>) -> bool {
+    Hash::parse(text).is_ok_and(|hash| hash.verify(password, memory))
+}
+
 /// Parses `$argon2id$v=19$m=..,t=..,p=..$salt$hash`. The crate reads salts of up to 48 bytes, but mosquitto's have 64.
 fn parse_argon2id(text: &str) -> Result<Hash, String> {
     let unreadable = |_| "the hash has invalid argon2id parameters".to_owned();

@@ -5,11 +5,10 @@ use std::sync::Arc;
 
 use brokerd_config::{Authenticator, Network};
 
-use super::hash::Hash;
 use super::login_cache::Tag;
 use super::throttle::ThrottleKey;
 use super::verify::HashMemory;
-use super::{Access, Authenticated, Credentials, Denied, Policy, Principal, users};
+use super::{Access, Authenticated, Credentials, Denied, Policy, Principal, hash, users};
 use crate::identities::secret_id;
 
 /// The result of one source. `None` means that the source does not know the client, so the next one is tried. An error
@@ -77,7 +76,7 @@ impl Access {
         let Some((name, hash)) = known else { return Ok(None) };
         let password = given.password.as_ref().ok_or(Denied::BadUserNameOrPassword)?;
         if self.verify_password(given, password, hash).await? {
-            Ok(Some(Authenticated::file_user(name)))
+            Ok(Some(Principal::User(name).into()))
         } else {
             Err(Denied::BadUserNameOrPassword)
         }
@@ -115,12 +114,9 @@ impl Access {
         password: &[u8],
         hash: Arc<str>,
     ) -> Result<bool, Denied> {
-        let tag = self.0.verifier.tag("", password, &hash);
+        let tag = self.0.verifier.correct.tag("", password, &hash);
         let password: Arc<[u8]> = password.into();
-        self.verify_throttled(given, tag, move |memory| {
-            Hash::parse(&hash).is_ok_and(|hash| hash.verify(&password, memory))
-        })
-        .await
+        self.verify_throttled(given, tag, move |memory| hash::verify(&hash, &password, memory)).await
     }
 
     /// Takes as long as checking a wrong password against a real hash. The result is cached and counted in the same
@@ -132,12 +128,12 @@ impl Access {
         name: &str,
         password: &[u8],
     ) -> Result<(), Denied> {
-        let number = self.0.verifier.keyed_hash(name);
-        let hash = rules.users.as_ref().map_or_else(users::decoy_hash, |users| users.decoy(number));
-        let tag = self.0.verifier.tag(&format!("nobody {name}"), password, &hash);
+        let number = self.0.verifier.correct.keyed_hash(name);
+        let hash = rules.users.as_ref().map_or_else(|| users::DECOY_HASH.into(), |users| users.decoy(number));
+        let tag = self.0.verifier.correct.tag(&format!("nobody {name}"), password, &hash);
         let password: Arc<[u8]> = password.into();
         let look = move |memory: &mut HashMemory| {
-            let _ = std::hint::black_box(Hash::parse(&hash).is_ok_and(|hash| hash.verify(&password, memory)));
+            let _ = std::hint::black_box(hash::verify(&hash, &password, memory));
             false
         };
         self.verify_throttled(given, tag, look).await.map(drop)
@@ -150,13 +146,13 @@ impl Access {
         look: impl Fn(&mut HashMemory) -> bool + Clone + Send + 'static,
     ) -> Result<bool, Denied> {
         let (verifier, guesses, who) = (&self.0.verifier, &self.0.throttle, self.throttle_key(given));
-        if verifier.is_known_wrong(&tag) {
+        if verifier.wrong.contains(&tag) {
             return Ok(false); // a repeated wrong password reveals nothing
         }
         let from = Network::around(given.ip.unwrap_or(Ipv4Addr::UNSPECIFIED.into()), 24);
         loop {
             let has_turn = guesses.wait_for_attempt(who).await?;
-            if verifier.is_known_correct(&tag) {
+            if verifier.correct.contains(&tag) {
                 return Ok(true);
             }
             let (guesses, look) = (guesses.clone(), look.clone());

@@ -65,10 +65,6 @@ impl Identity {
         let subject = Subject { client_id, user: self.principal.name(), ip: self.ip() };
         rules.acl.first_match(&subject, action).map(|rule| rule.allows()).or(rules.denies_unmatched.then_some(false))
     }
-
-    pub(super) fn login_acl_denies(&self, client_id: &str, action: Action<'_>) -> bool {
-        self.login_acl_allows(client_id, action) == Some(false)
-    }
 }
 
 /// `{"pub": ["a"], "sub": ["b/#"], "all": ["c"]}`

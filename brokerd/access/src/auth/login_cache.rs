@@ -37,9 +37,8 @@ impl LoginCache {
 impl<T: Clone> LoginCache<T> {
     /// Keeps at most `size` entries. `None` if the system gives no random key.
     pub(super) fn new(size: usize) -> Option<Self> {
-        hmac::Key::generate(hmac::HMAC_SHA256, &rand::SystemRandom::new())
-            .ok()
-            .map(|key| Self::from_hmac_key(key, size))
+        let key = hmac::Key::generate(hmac::HMAC_SHA256, &rand::SystemRandom::new()).ok()?;
+        Some(Self::from_hmac_key(key, size))
     }
 
     pub(super) fn with_key(key: &[u8], size: usize) -> Self {

@@ -26,7 +26,7 @@ impl Access {
     ) -> Remedy {
         let rules = self.rules();
         let asks = |source| sources.contains(&source);
-        let has_file = asks(Authenticator::File) && tenant.is_empty() && rules.logins.files.passwords().is_some();
+        let has_file = asks(Authenticator::File) && tenant.is_empty() && rules.logins.files.passwords.is_some();
         let has_external = (asks(Authenticator::Jwt) && rules.logins.jwt.is_some())
             || sources.iter().filter_map(|it| it.backend()).any(|kind| rules.logins.backend(kind).is_some());
         let table =
@@ -57,7 +57,7 @@ impl Access {
 
     fn password_file_remedy(&self, what: &str, user: &str) -> Remedy {
         let rules = self.rules();
-        let path = rules.logins.files.passwords().map(Path::to_string_lossy).unwrap_or_default();
+        let path = rules.logins.files.passwords.as_deref().map(Path::to_string_lossy).unwrap_or_default();
         let passwd = command_with_name(
             &command_with_name("brokerctl passwd", &path, "brokerctl passwd FILE"),
             user,

@@ -6,16 +6,10 @@ use hashbrown::HashMap;
 const HALF_CAPACITY: usize = 32_768;
 
 /// The keys are hashes that attackers cannot predict.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(super) struct LruMap<T> {
     young: HashMap<u64, T>,
     old: HashMap<u64, T>,
-}
-
-impl<T> Default for LruMap<T> {
-    fn default() -> Self {
-        Self { young: HashMap::new(), old: HashMap::new() }
-    }
 }
 
 impl<T: Default> LruMap<T> {

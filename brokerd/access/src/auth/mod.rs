@@ -53,7 +53,6 @@ use std::sync::Arc;
 use acl::Acl;
 use auth_files::AuthFiles;
 pub use authorize::{Check, Verdict};
-use brokerd_base::http_client;
 use brokerd_config as config;
 pub use client_rules::check_client_id;
 pub use credentials::{Connection, Credentials};
@@ -73,7 +72,6 @@ use permissions::AuthzSources;
 pub use permissions::{AuthzQuery, CacheView, DecisionCache, QueryResults};
 pub use recheck::Recheck;
 pub use remedy::{Remedy, command};
-use rustls::ClientConfig;
 use scram::Scram;
 pub use scram::{scram_salt, scram_verifier};
 pub use source_error::FailingSource;
@@ -165,7 +163,7 @@ impl Identity {
     #[must_use]
     pub fn tenant(&self) -> &str {
         match &self.principal {
-            Principal::User(name) => name.split_once('\0').map_or("", |(tenant, _)| tenant),
+            Principal::User(name) => identities::split_tenant(name).0,
             Principal::Anonymous => self.login.as_ref().map_or("", |proof| &proof.tenant),
         }
     }
@@ -261,7 +259,12 @@ impl Policy {
     }
 
     fn is_local_user(&self, name: &str) -> bool {
-        self.is_in_file(name) || self.user_db.as_ref().is_some_and(|table| table.rows.identity(name).is_some())
+        self.is_in_file(name) || self.user_row(name).is_some()
+    }
+
+    /// The row of this full name in the built-in user database.
+    fn user_row(&self, name: &str) -> Option<identities::Row> {
+        self.user_db.as_ref()?.rows.identity(name)
     }
 
     /// Gives a connected client its current permissions.
@@ -301,7 +304,7 @@ impl Policy {
         if principal.is_bridge() {
             return true;
         }
-        match self.user_db.as_ref().and_then(|table| table.rows.identity(name)) {
+        match self.user_row(name) {
             Some(row) => self.is_in_file(name) || !identities::is_disabled(&row),
             None => self.is_in_file(name) || self.has_external_logins || self.users.is_none() && self.user_db.is_none(),
         }
@@ -322,8 +325,7 @@ impl Policy {
         if let Some(statement) = identity.external_login() {
             let name = identity.principal.full_name().unwrap_or_default();
             // A user who is disabled in the user database is refused, whatever the token or service says.
-            let row = self.user_db.as_ref().and_then(|table| table.rows.identity(name));
-            let is_disabled = row.is_some_and(|row| identities::is_disabled(&row));
+            let is_disabled = self.user_row(name).is_some_and(|row| identities::is_disabled(&row));
             let is_taken = statement.is_unexpired()
                 && self.logins.has_source_of(statement)
                 && !is_disabled
@@ -375,7 +377,7 @@ pub struct Access(Arc<Shared>);
 
 struct Shared {
     policy: RwLock<Arc<Policy>>,
-    verifier: Verifier,
+    verifier: Arc<Verifier>,
     mechanisms: Vec<Arc<dyn Mechanism>>,
     throttle: Throttle,
     /// `None` if flapping clients are not banned.
@@ -461,11 +463,6 @@ impl Access {
     }
 }
 
-fn tls_config(url: &config::Url, key: &'static str, path: &Path) -> Result<Option<Arc<ClientConfig>>, AccessError> {
-    let wrong = |why| AccessError::File { key, path: path.to_owned(), why };
-    url.base.starts_with("https").then(|| http_client::trust(path, None).map_err(wrong)).transpose()
-}
-
 /// Checks the text of a hash, because nobody could log in with an invalid one. An error never contains the text.
 pub fn check_hash(text: &str) -> Result<(), String> {
     hash::Hash::parse(text).map(drop)
@@ -474,9 +471,7 @@ pub fn check_hash(text: &str) -> Result<(), String> {
 /// Verifies a password, as slowly as for a client. Without a hash, it returns false after the same time.
 #[must_use]
 pub fn verify_password_hash(password: &[u8], hash: Option<&str>) -> bool {
-    let (is_known, decoy) = (hash.is_some(), users::decoy_hash());
-    let fits = hash::Hash::parse(hash.unwrap_or(&decoy)).is_ok_and(|hash| hash.verify(password, &mut Vec::new()));
-    fits && is_known
+    hash::verify(hash.unwrap_or(users::DECOY_HASH), password, &mut Vec::new()) && hash.is_some()
 }
 
 /// Checks that all lines are rules. An error has the number of the first invalid line.
@@ -487,7 +482,7 @@ pub fn check_rules(lines: &[String]) -> Result<(), String> {
 /// The words of a rule without their quotes; empty if the line is not a rule.
 #[must_use]
 pub fn rule_words(line: &str) -> Vec<String> {
-    acl::split_words(line)
+    acl::split_words(line).unwrap_or_default()
 }
 
 #[must_use]

@@ -46,7 +46,7 @@ impl Access {
             start(named(it), Box::pin(permissions::probe::run(it.clone(), dummy_client())));
         }
         if let Some(jwt) = &rules.logins.jwt
-            && let Some(Keys::Url(url)) = jwt.key_source()
+            && let Some(Keys::Url(url)) = &jwt.settings.keys
         {
             start(("auth.jwt.keys", printable(&url.base)), Box::pin(jwt.clone().probe(url.clone())));
         }

@@ -6,7 +6,7 @@ use super::authorize::Decision;
 use super::permissions::AuthzReply;
 use super::user_permissions::RuleOwner;
 use super::{Action, CacheView, Check, Identity, Policy};
-use crate::identities::{self, plain_name};
+use crate::identities::{self, plain_name, split_tenant};
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Remedy {
@@ -32,10 +32,6 @@ pub fn command(words: &str, tenant: &str, name: &str) -> String {
     }
 }
 
-fn split_tenant(known: &str) -> (&str, &str) {
-    known.split_once('\0').unwrap_or(("", known))
-}
-
 pub(super) fn format_names(names: &[String]) -> String {
     names.iter().map(|name| format!("`{}`", plain_name(name))).collect::<Vec<_>>().join(", ")
 }
@@ -58,7 +54,7 @@ impl Policy {
                 format!("`{}` denies it: allow it there, then clear the cache.", source.backend.section()),
                 "brokerctl authz cache-clean",
             ),
-            Decision::Unmatched { .. } if identity.login_acl_denies(client_id, action) => Remedy::new(
+            Decision::Unmatched { .. } if identity.login_acl_allows(client_id, action) == Some(false) => Remedy::new(
                 "The `acl` of its token or of `auth.http` denies it, whatever the rules here allow: change it there.",
                 command_with_name("brokerctl clients show", client_id, "brokerctl clients list"),
             ),
@@ -69,7 +65,7 @@ impl Policy {
                     next,
                 )
             }
-            Decision::Matched(whose, rule) => self.change_rule_remedy(client_id, identity, whose, rule.line()),
+            Decision::Matched(whose, rule) => change_rule_remedy(client_id, identity, whose, rule.line()),
             Decision::Unmatched { .. } => self.add_rule_remedy(client_id, identity),
             Decision::System | Decision::NoRules | Decision::Login => Remedy::new(
                 "Only the broker may publish below `$SYS` and `$presence`, or use `$rule`: change the client.",
@@ -78,59 +74,11 @@ impl Policy {
         })
     }
 
-    fn change_rule_remedy(
-        &self,
-        client_id: &str,
-        identity: &Identity,
-        whose: Option<&RuleOwner>,
-        number: u32,
-    ) -> Remedy {
-        let (tenant, user) = split_tenant(full_name_of(identity));
-        match whose {
-            None => Remedy::new(
-                // Without the line, later rules might allow much more than this request.
-                format!(
-                    "Line {number} of `auth.acl_file` denies it: add an `allow` rule above that line, then reload the file."
-                ),
-                "brokerctl auth reload",
-            ),
-            Some(RuleOwner::Client) => Remedy::new(
-                format!(
-                    "Rule {number} of its client id denies it: change the rules of the client id. {REPLACE_WARNING}"
-                ),
-                with_file("brokerctl authz rules client", client_id),
-            ),
-            Some(RuleOwner::UserName) => Remedy::new(
-                format!(
-                    "Rule {number} of the user name `{user}` denies it: change the rules of the user name. {REPLACE_WARNING}"
-                ),
-                with_file(&with_tenant("brokerctl authz rules user", tenant), user),
-            ),
-            Some(RuleOwner::Everybody) => Remedy::new(
-                format!("Rule {number} for all clients denies it: change those rules. {REPLACE_WARNING}"),
-                RULES_ALL_COMMAND,
-            ),
-            Some(RuleOwner::Group(group)) => Remedy::new(
-                format!(
-                    "Rule {number} of group `{group}` denies it: change the rules of the group. {GROUP_REPLACE_WARNING}"
-                ),
-                with_file(&with_tenant("brokerctl groups set", tenant), group),
-            ),
-            Some(RuleOwner::User) => Remedy::new(
-                format!(
-                    "Rule {number} of user `{user}` denies it: change the rules of the user. {REPLACE_WARNING} \
-                     `users show` lists them."
-                ),
-                with_file(&with_tenant("brokerctl users rules", tenant), user),
-            ),
-        }
-    }
-
     fn add_rule_remedy(&self, client_id: &str, identity: &Identity) -> Remedy {
         let name = full_name_of(identity);
         let (tenant, user) = split_tenant(name);
         let row = self.user_db.as_ref().filter(|_| !name.is_empty()).and_then(|table| table.rows.identity(name));
-        let statement = identity.login.as_ref().and_then(|proof| proof.external.as_ref());
+        let statement = identity.external_login();
         let groups: Vec<String> = match (statement, &row) {
             (Some(statement), _) => statement.groups.clone(),
             (None, Some(row)) if !self.is_in_file(name) => {
@@ -173,6 +121,39 @@ impl Policy {
             with_file("brokerctl authz rules client", client_id),
         )
     }
+}
+
+fn change_rule_remedy(client_id: &str, identity: &Identity, whose: Option<&RuleOwner>, number: u32) -> Remedy {
+    let Some(whose) = whose else {
+        // Without the line, later rules might allow much more than this request.
+        let advice = "add an `allow` rule above that line, then reload the file";
+        return Remedy::new(format!("Line {number} of `auth.acl_file` denies it: {advice}."), "brokerctl auth reload");
+    };
+    let (tenant, user) = split_tenant(full_name_of(identity));
+    let (what, next) = match whose {
+        RuleOwner::Client => (
+            format!("of its client id denies it: change the rules of the client id. {REPLACE_WARNING}"),
+            with_file("brokerctl authz rules client", client_id),
+        ),
+        RuleOwner::UserName => (
+            format!("of the user name `{user}` denies it: change the rules of the user name. {REPLACE_WARNING}"),
+            with_file(&with_tenant("brokerctl authz rules user", tenant), user),
+        ),
+        RuleOwner::Everybody => {
+            (format!("for all clients denies it: change those rules. {REPLACE_WARNING}"), RULES_ALL_COMMAND.into())
+        }
+        RuleOwner::Group(group) => (
+            format!("of group `{group}` denies it: change the rules of the group. {GROUP_REPLACE_WARNING}"),
+            with_file(&with_tenant("brokerctl groups set", tenant), group),
+        ),
+        RuleOwner::User => (
+            format!(
+                "of user `{user}` denies it: change the rules of the user. {REPLACE_WARNING} `users show` lists them."
+            ),
+            with_file(&with_tenant("brokerctl users rules", tenant), user),
+        ),
+    };
+    Remedy::new(format!("Rule {number} {what}"), next)
 }
 
 const REPLACE_WARNING: &str = "FILE replaces all these rules, so it must contain those that are to stay.";

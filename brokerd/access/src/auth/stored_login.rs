@@ -149,7 +149,7 @@ impl Policy {
         let login = StoredLogin::from_message(message)?;
         let (context, StoredLogin { credential, external, tenant, listener, certificates, .. }) =
             (login.context(), login);
-        let row = || self.user_db.as_ref()?.rows.identity(identity.principal.full_name()?);
+        let row = || self.user_row(identity.principal.full_name()?);
         let proof = match external {
             Some(_) if !self.has_external_logins => return None,
             Some(StoredExternalLogin { groups, issued: issued_at, is_superuser, allows_topic }) => {

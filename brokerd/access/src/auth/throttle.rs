@@ -106,7 +106,7 @@ impl NetworkFailures {
         now < self.until
     }
 
-    /// How long the next client waits; `None` if that is longer than `WAIT_LIMIT`.
+    /// How long the next client waits; `None` if that is longer than `MAX_WAIT_MS`.
     fn reserve_attempt(&mut self, now: u64) -> Option<u64> {
         let turn = now.max(self.last_attempt + self.interval);
         let wait = (turn - now <= MAX_WAIT_MS).then_some(turn - now)?;

@@ -69,10 +69,6 @@ impl LoginRecord {
 static LOCAL_LOGIN: LazyLock<Arc<LoginRecord>> = LazyLock::new(|| Arc::new(LoginRecord::new(LoginOrigin::LOCAL)));
 
 impl Authenticated {
-    pub(super) fn file_user(name: Arc<str>) -> Self {
-        Principal::User(name).into()
-    }
-
     /// An anonymous client of a tenant.
     pub(super) fn anonymous(tenant: &Arc<str>) -> Self {
         if tenant.is_empty() {
@@ -239,7 +235,7 @@ impl Access {
         self.0.verifier.run_if_idle(move || {
             let hash: Result<PasswordHash, _> = argon2::Argon2::default().hash_password(&password);
             let Ok(hash) = hash.map(|hash| hash.to_string()) else { return };
-            verifier.record_correct(verifier.tag("", &password, &hash)); // it was correct a moment ago
+            verifier.correct.add(verifier.correct.tag("", &password, &hash)); // it was correct a moment ago
             rows.was_hashed(&name, &credential, hash.into_bytes());
         });
     }

@@ -11,12 +11,8 @@ use super::file::BadLine;
 use super::hash::Hash;
 
 /// The hash for unknown users if no user exists. No known password matches it, and the result is ignored.
-const DECOY_HASH: &str =
+pub(super) const DECOY_HASH: &str =
     "$argon2id$v=19$m=19456,t=2,p=1$bm9ib2R5IGF0IGFsbA$bm9ib2R5bm9ib2R5bm9ib2R5bm9ib2R5bm9ib2R5bm8";
-
-pub(super) fn decoy_hash() -> Arc<str> {
-    DECOY_HASH.into()
-}
 
 #[derive(Debug, Default)]
 pub(super) struct Users {

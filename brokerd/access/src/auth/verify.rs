@@ -30,13 +30,11 @@ pub(super) type HashMemory = Vec<Block>;
 /// Returns whether the password matches; `None` if it was not checked.
 type CheckFn = Box<dyn FnOnce(&mut HashMemory) -> Option<bool> + Send>;
 
-#[derive(Clone)]
-pub(super) struct Verifier(Arc<Shared>);
-
-struct Shared {
-    correct: LoginCache,
+pub(super) struct Verifier {
+    /// Its tags are the keys of all checks. The user in a tag is empty if the hash identifies the user.
+    pub(super) correct: LoginCache,
     cache_file: Option<CacheFile>,
-    wrong: LoginCache,
+    pub(super) wrong: LoginCache,
     threads: usize,
     max_waiting: usize,
     checks: Mutex<Checks>,
@@ -53,7 +51,12 @@ struct Checks {
 impl Verifier {
     /// With 0 `threads`, each core has one. Correct passwords are also saved in `directory`. `None` if the system gives
     /// no random numbers.
-    pub(super) fn new(threads: usize, max_waiting: usize, remembered: usize, directory: Option<&Path>) -> Option<Self> {
+    pub(super) fn new(
+        threads: usize,
+        max_waiting: usize,
+        remembered: usize,
+        directory: Option<&Path>,
+    ) -> Option<Arc<Self>> {
         let cores = || std::thread::available_parallelism().map_or(1, std::num::NonZero::get);
         let (cache_file, before) = match directory.filter(|_| remembered > 0) {
             Some(directory) => CacheFile::open(directory, remembered).map(|(kept, before)| (Some(kept), before))?,
@@ -64,58 +67,42 @@ impl Verifier {
             None => LoginCache::new(remembered)?,
         };
         before.into_iter().for_each(|tag| correct.add(tag));
-        Some(Self(Arc::new(Shared {
+        Some(Arc::new(Self {
             correct,
             cache_file,
             wrong: LoginCache::new(if remembered == 0 { 0 } else { WRONG_CACHE_SIZE })?,
             threads: if threads == 0 { cores() } else { threads },
             max_waiting,
             checks: Mutex::default(),
-        })))
-    }
-
-    /// The key of a check. `whose` is empty if the hash identifies the user.
-    pub(super) fn tag(&self, whose: &str, password: &[u8], hash: &str) -> Tag {
-        self.0.correct.tag(whose, password, hash)
-    }
-
-    pub(super) fn keyed_hash(&self, name: &str) -> u64 {
-        self.0.correct.keyed_hash(name)
-    }
-
-    pub(super) fn is_known_correct(&self, tag: &Tag) -> bool {
-        self.0.correct.contains(tag)
-    }
-
-    pub(super) fn is_known_wrong(&self, tag: &Tag) -> bool {
-        self.0.wrong.contains(tag)
-    }
-
-    pub(super) fn record_correct(&self, tag: Tag) {
-        self.0.correct.add(tag);
+        }))
     }
 
     pub(super) fn renew_key(&self) {
-        self.0.cache_file.iter().for_each(CacheFile::renew_key);
+        self.cache_file.iter().for_each(CacheFile::renew_key);
     }
 
     /// Runs a check. The networks of the clients are served round-robin.
-    pub(super) async fn check(&self, tag: Tag, from: Network, work: CheckFn) -> Result<Option<bool>, Denied> {
+    pub(super) async fn check(
+        self: &Arc<Self>,
+        tag: Tag,
+        from: Network,
+        work: CheckFn,
+    ) -> Result<Option<bool>, Denied> {
         let (sender, found) = oneshot::channel();
         let begins = {
-            let mut checks = self.0.checks.lock();
-            if let Some(known) = self.0.cached_result(&tag) {
+            let mut checks = self.checks.lock();
+            if let Some(known) = self.cached_result(&tag) {
                 return Ok(Some(known)); // cached since the caller's lookup
             }
             if let Some(waiting) = checks.waiting.get_mut(&tag) {
                 waiting.push(sender);
                 None
-            } else if checks.threads < self.0.threads {
+            } else if checks.threads < self.threads {
                 checks.threads += 1;
                 checks.waiting.insert(tag, vec![sender]);
                 Some(work)
             } else {
-                if checks.queue.len() >= self.0.max_waiting {
+                if checks.queue.len() >= self.max_waiting {
                     let (given_up, _) = checks.queue.evict_for(from).ok_or(Denied::Busy)?;
                     checks.waiting.remove(&given_up);
                 }
@@ -131,10 +118,10 @@ impl Verifier {
     }
 
     /// Runs optional work if a thread is free, and skips it otherwise.
-    pub(super) fn run_if_idle(&self, work: impl FnOnce() + Send + 'static) {
+    pub(super) fn run_if_idle(self: &Arc<Self>, work: impl FnOnce() + Send + 'static) {
         {
-            let mut checks = self.0.checks.lock();
-            if checks.threads >= self.0.threads {
+            let mut checks = self.checks.lock();
+            if checks.threads >= self.threads {
                 return;
             }
             checks.threads += 1;
@@ -147,20 +134,18 @@ impl Verifier {
     }
 
     /// Starts a thread that is already counted.
-    fn spawn_thread(&self, tag: Tag, work: CheckFn) -> Result<(), Denied> {
-        let shared = self.0.clone();
-        let begun = std::thread::Builder::new().name("passwords".into()).spawn(move || shared.run(tag, work));
+    fn spawn_thread(self: &Arc<Self>, tag: Tag, work: CheckFn) -> Result<(), Denied> {
+        let verifier = self.clone();
+        let begun = std::thread::Builder::new().name("passwords".into()).spawn(move || verifier.run(tag, work));
         begun.map(drop).map_err(|error| {
             tracing::warn!(%error, "cannot start a thread to check passwords");
-            let mut checks = self.0.checks.lock();
+            let mut checks = self.checks.lock();
             checks.threads -= 1;
             checks.waiting.remove(&tag);
             Denied::Busy
         })
     }
-}
 
-impl Shared {
     fn cached_result(&self, tag: &Tag) -> Option<bool> {
         if self.correct.contains(tag) { Some(true) } else { self.wrong.contains(tag).then_some(false) }
     }
@@ -218,12 +203,12 @@ mod tests {
     }
 
     fn tag(verifier: &Verifier, name: &str) -> Tag {
-        verifier.tag("", name.as_bytes(), "")
+        verifier.correct.tag("", name.as_bytes(), "")
     }
 
     /// Starts a check, and lets it run until it blocks.
     async fn start_check(
-        verifier: &Verifier,
+        verifier: &Arc<Verifier>,
         name: &str,
         from: u8,
         work: CheckFn,
@@ -244,7 +229,7 @@ mod tests {
         tell.send(Some(true)).unwrap();
         assert_eq!(second.await.unwrap(), Ok(Some(true)));
         assert!(
-            verifier.is_known_correct(&tag(&verifier, "ann")) && !verifier.is_known_correct(&tag(&verifier, "bob"))
+            verifier.correct.contains(&tag(&verifier, "ann")) && !verifier.correct.contains(&tag(&verifier, "bob"))
         );
     }
 
@@ -271,6 +256,6 @@ mod tests {
         verifier.run_if_idle(|| unreachable!("a check is under way"));
         tell.send(None).unwrap();
         assert_eq!(running.await.unwrap(), Ok(None));
-        assert_eq!(verifier.0.cached_result(&tag(&verifier, "running")), None, "it was not looked at");
+        assert_eq!(verifier.cached_result(&tag(&verifier, "running")), None, "it was not looked at");
     }
 }

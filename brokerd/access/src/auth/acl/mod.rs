@@ -19,17 +19,9 @@ pub(super) use index::Index;
 use list::RuleList;
 pub(super) use pattern::Pattern;
 use rule_action::RuleAction;
+pub(super) use words::{quoted, split_words};
 
 use super::Action;
-
-/// Splits a rule that has already been validated into words.
-pub(super) fn split_words(line: &str) -> Vec<String> {
-    words::split_words(line).unwrap_or_default()
-}
-
-pub(super) fn quoted(word: &str) -> String {
-    words::quoted(word)
-}
 
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Subject<'a> {
@@ -85,9 +77,9 @@ pub(super) struct Acl {
     others: RuleList,
     /// Whether the text is empty, without even a comment.
     pub(super) is_blank: bool,
-    user_deny_line: Option<usize>,
+    pub(super) user_deny_line: Option<usize>,
     /// The first line that denies what an earlier line allows, and that earlier line.
-    shadowed_deny: Option<(usize, usize)>,
+    pub(super) shadowed_deny: Option<(usize, usize)>,
 }
 
 impl Acl {
@@ -121,14 +113,6 @@ impl Acl {
         self.rules.iter().any(Rule::needs_user_name)
     }
 
-    pub(super) const fn user_deny_line(&self) -> Option<usize> {
-        self.user_deny_line
-    }
-
-    pub(super) const fn shadowed_deny(&self) -> Option<(usize, usize)> {
-        self.shadowed_deny
-    }
-
     pub(super) fn has_deny_rule(&self) -> bool {
         !self.rules.iter().all(Rule::allows)
     }
@@ -153,7 +137,7 @@ impl Acl {
 }
 
 /// The topic of a publish, or the filter of a subscription without its shared group.
-fn topic_of<'a>(action: Action<'a>) -> &'a str {
+pub(super) fn topic_of<'a>(action: Action<'a>) -> &'a str {
     match action {
         Action::Publish(topic) => topic,
         Action::Subscribe(filter) | Action::Receive(filter) => {

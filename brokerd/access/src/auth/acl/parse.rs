@@ -22,7 +22,7 @@ const SYNTAX_HINT: &str = "expected `allow|deny  user NAME|client ID|ip CIDR|all
 
 impl Acl {
     pub(in crate::auth) fn parse(text: &str) -> Result<Self, BadLine> {
-        let (mut acl, mut lines) = (Self { is_blank: text.trim().is_empty(), ..Self::default() }, Vec::new());
+        let mut acl = Self { is_blank: text.trim().is_empty(), ..Self::default() };
         for (number, line) in files::lines(text) {
             let mut rule = parse_rule(line).map_err(|why| BadLine { line: number, why })?;
             rule.line = u32::try_from(number).unwrap_or(u32::MAX);
@@ -30,9 +30,7 @@ impl Acl {
                 acl.user_deny_line.get_or_insert(number);
             }
             if acl.shadowed_deny.is_none() {
-                let before = acl.shadowing_rule(&rule).and_then(|place| lines.get(place));
-                acl.shadowed_deny = before.map(|before| (number, *before));
-                lines.push(number);
+                acl.shadowed_deny = acl.shadowing_rule(&rule).map(|earlier| (number, earlier.line as usize));
             }
             acl.push(rule);
         }

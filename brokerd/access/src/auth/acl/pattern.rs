@@ -2,7 +2,7 @@
 //! pasted into the filter: each value is compared as one literal level.
 
 use std::fmt;
-use std::net::Ipv4Addr;
+use std::net::{IpAddr, Ipv4Addr};
 
 use brokerd_config::has_foreign_value;
 
@@ -10,6 +10,9 @@ use super::Subject;
 
 const CLIENT_ID: &str = "%c";
 const USER: &str = "%u";
+/// Each placeholder stands for itself.
+const ANYBODY: Subject<'static> =
+    Subject { client_id: CLIENT_ID, user: Some(USER), ip: IpAddr::V4(Ipv4Addr::UNSPECIFIED) };
 
 /// A topic filter whose levels may be `%c` or `%u`.
 #[derive(Debug)]
@@ -89,18 +92,12 @@ impl Pattern {
     }
 
     pub(in crate::auth) fn is_exactly(&self, subject: &Subject<'_>, filter: &str) -> bool {
-        let text = |level| match level {
-            &Level::Any => Some("+"),
-            &Level::Rest => Some("#"),
-            value => value.value(subject),
-        };
-        self.is_usable(subject) && self.levels.iter().map(text).eq(filter.split('/').map(Some))
+        self.is_usable(subject) && self.levels.iter().map(|level| level.text(subject)).eq(filter.split('/').map(Some))
     }
 
     /// Whether this pattern matches everything that `other` matches, for any client.
     pub(super) fn includes(&self, other: &Self) -> bool {
-        let anybody = Subject { client_id: CLIENT_ID, user: Some(USER), ip: Ipv4Addr::UNSPECIFIED.into() };
-        self.covers(&anybody, &other.to_string())
+        self.covers(&ANYBODY, &other.to_string())
     }
 
     pub(in crate::auth) fn overlaps(&self, subject: &Subject<'_>, filter: &str) -> bool {
@@ -160,16 +157,8 @@ impl Pattern {
 
 impl fmt::Display for Pattern {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        self.levels.iter().enumerate().try_for_each(|(at, level)| {
-            let text = match level {
-                Level::Any => "+",
-                Level::ClientId => CLIENT_ID,
-                Level::Literal(text) => text,
-                Level::Rest => "#",
-                Level::User => USER,
-            };
-            write!(f, "{}{text}", if at == 0 { "" } else { "/" })
-        })
+        let levels = self.levels.iter().filter_map(|level| level.text(&ANYBODY));
+        levels.enumerate().try_for_each(|(at, text)| write!(f, "{}{text}", if at == 0 { "" } else { "/" }))
     }
 }
 
@@ -181,6 +170,15 @@ impl Level {
             Self::ClientId => Some(subject.client_id),
             Self::User => subject.user,
             Self::Any | Self::Rest => None,
+        }
+    }
+
+    /// Like [`Self::value`], with the wildcards.
+    fn text<'a>(&'a self, subject: &Subject<'a>) -> Option<&'a str> {
+        match self {
+            Self::Any => Some("+"),
+            Self::Rest => Some("#"),
+            _ => self.value(subject),
         }
     }
 }

@@ -6,8 +6,8 @@ use super::{Acl, Rule, Selector};
 const MAX_CANDIDATES: usize = 64;
 
 impl Acl {
-    /// The index of an earlier rule that allows what this rule denies, for all clients that this rule applies to.
-    pub(super) fn shadowing_rule(&self, rule: &Rule) -> Option<usize> {
+    /// An earlier rule that allows what this rule denies, for all clients that this rule applies to.
+    pub(super) fn shadowing_rule(&self, rule: &Rule) -> Option<&Rule> {
         if rule.allows {
             return None;
         }
@@ -19,8 +19,7 @@ impl Acl {
         };
         let candidates =
             named.into_iter().chain([&self.others]).flat_map(|list| list.rules.iter().take(MAX_CANDIDATES));
-        let mut places = candidates.filter_map(|place| usize::try_from(*place).ok());
-        places.find(|place| self.rules.get(*place).is_some_and(|earlier| earlier.shadows(rule)))
+        candidates.filter_map(|place| self.rules.get(*place as usize)).find(|earlier| earlier.shadows(rule))
     }
 }
 

@@ -203,9 +203,9 @@ fn shadowed_deny_names_both_lines() {
         ("allow all all u/%u\ndeny all all u/+", None),
         ("deny all all a\nallow all all #", None),
     ] {
-        assert_eq!(acl(text).shadowed_deny(), told, "{text}");
+        assert_eq!(acl(text).shadowed_deny, told, "{text}");
     }
-    assert_eq!(acl(include_str!("../../../../../config/acl.conf.example")).shadowed_deny(), None);
+    assert_eq!(acl(include_str!("../../../../../config/acl.conf.example")).shadowed_deny, None);
 }
 
 #[test]

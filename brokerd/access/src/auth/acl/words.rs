@@ -9,7 +9,7 @@ const FOREIGN_DELIMITERS: [char; 17] =
 const FIRST_FILTER_INDEX: usize = 3;
 const NAME_INDEX: usize = 2;
 
-pub(super) fn split_words(line: &str) -> Result<Vec<String>, String> {
+pub(in crate::auth) fn split_words(line: &str) -> Result<Vec<String>, String> {
     let mut words: Vec<String> = Vec::new();
     let mut rest = line.trim_start();
     while !rest.is_empty() {
@@ -83,7 +83,7 @@ fn check_unquoted(word: &str) -> Result<(), String> {
     }
 }
 
-pub(super) fn quoted(word: &str) -> String {
+pub(in crate::auth) fn quoted(word: &str) -> String {
     format!("\"{}\"", word.replace('\\', "\\\\").replace('"', "\\\""))
 }
 

@@ -31,11 +31,11 @@ pub fn jwt(data: &[u8]) {
     }
     let Some(token) = Token::parse(signed.as_bytes()) else { return };
     assert_eq!(is_right(&ours, &token), token.algorithm == "HS256");
-    if let Ok(accepted) = token.claims(&settings(), NOW) {
+    if let Ok((username, login)) = token.claims(&settings(), NOW) {
         let given: Value = serde_json::from_slice(claims).unwrap();
-        assert!(given["iss"] == "i" && given["sub"] == *accepted.username && given["exp"].as_f64().unwrap() > NOW);
+        assert!(given["iss"] == "i" && given["sub"] == *username && given["exp"].as_f64().unwrap() > NOW);
         assert!(given["aud"] == "a" || given["aud"].as_array().unwrap().contains(&"a".into()));
-        assert_eq!(accepted.rules.is_none(), given["acl"].is_null(), "restrictions are ignored");
+        assert_eq!(login.acl.is_none(), given["acl"].is_null(), "restrictions are ignored");
     }
 }
 

@@ -17,15 +17,13 @@ use brokerd_base::time::wall;
 use brokerd_config as config;
 use files::Others;
 use keys::{KeySet, Signature};
-use parking_lot::RwLock;
+use parking_lot::{Mutex, RwLock};
 use rustls::ClientConfig;
-use token::{Claims, Token};
+use token::Token;
 use tokio::time::Instant;
 
-use super::external_auth::ExternalLogin;
 use super::file::AccessError;
 use super::identify::LoginResult;
-use super::source_error::LastError;
 use super::{Access, Credentials, Denied, Policy};
 
 pub(super) const RELOAD_INTERVAL: Duration = Duration::from_secs(300);
@@ -34,13 +32,14 @@ const FETCH_TIMEOUT: Duration = Duration::from_secs(5);
 const MAX_KEY_SET_SIZE: usize = 64 << 10;
 
 pub(super) struct Jwt {
-    settings: config::Jwt,
+    pub(super) settings: config::Jwt,
     tls: Option<Arc<ClientConfig>>,
     secrets: RwLock<Arc<KeySet>>,
     keys: RwLock<Arc<KeySet>>,
     /// When the keys were last read. The lock ensures one reload at a time.
     last_reload: tokio::sync::Mutex<Option<Instant>>,
-    pub(super) last_error: LastError,
+    /// The error of the last reload; `None` if it succeeded.
+    pub(super) last_error: Mutex<Option<String>>,
 }
 
 /// The contents of `auth.jwt.secret_file`, and of `auth.jwt.keys` if that is a file.
@@ -59,19 +58,14 @@ impl Jwt {
     /// Reads the configured files. A key service may be down at startup, so keys are fetched when the first client
     /// connects.
     pub(super) fn load(settings: &config::Jwt) -> Result<Self, AccessError> {
-        let tls = match &settings.keys {
-            Some(config::Keys::Url(url)) => super::tls_config(url, "auth.jwt.tls_ca", &settings.tls_ca)?,
-            _ => None,
-        };
+        let has_tls = matches!(&settings.keys, Some(config::Keys::Url(url)) if url.base.starts_with("https"));
+        let tls = has_tls.then(|| http_client::trust(&settings.tls_ca, None)).transpose();
+        let tls = tls.map_err(file_error("auth.jwt.tls_ca", &settings.tls_ca))?;
         let (secrets, keys) = (RwLock::default(), RwLock::default());
-        let (last_reload, last_error) = (tokio::sync::Mutex::default(), LastError::default());
+        let (last_reload, last_error) = (tokio::sync::Mutex::default(), Mutex::default());
         let jwt = Self { settings: settings.clone(), tls, secrets, keys, last_reload, last_error };
         jwt.install(jwt.read_files()?);
         Ok(jwt)
-    }
-
-    pub(super) const fn key_source(&self) -> Option<&config::Keys> {
-        self.settings.keys.as_ref()
     }
 
     /// Reads the files, which take effect with [`Self::install`]. Blocks on the disk.
@@ -99,7 +93,7 @@ impl Jwt {
             return Ok(()); // another task has read them
         }
         if reading.is_some_and(|at| at.elapsed() < MIN_RELOAD_INTERVAL) {
-            return if self.last_error.is_clear() { Ok(()) } else { Err(()) };
+            return if self.last_error.lock().is_none() { Ok(()) } else { Err(()) };
         }
         *reading = Some(Instant::now());
         let read = match &self.settings.keys {
@@ -110,7 +104,7 @@ impl Jwt {
             Some(config::Keys::Url(url)) => self.fetch(url).await,
             None => return Ok(()),
         };
-        self.last_error.set(read.as_ref().err());
+        *self.last_error.lock() = read.as_ref().err().map(|why| config::printable(why));
         read.map(|keys| *self.keys.write() = Arc::new(keys)).map_err(drop)
     }
 
@@ -172,15 +166,7 @@ impl Access {
         let token = given.password.as_ref().and_then(|password| Token::parse(password));
         let (Some(jwt), Some(token)) = (&rules.logins.jwt, token) else { return Ok(None) };
         jwt.verify(&token).await?;
-        let claims = token.claims(&jwt.settings, wall().as_secs_f64()).map_err(Denied::BadWord)?;
-        let Claims { username, groups, until, issued, rules: claimed } = claims;
-        let statement = ExternalLogin {
-            groups,
-            expires_at: Some(until),
-            issued_at: Some(issued),
-            acl: claimed,
-            ..ExternalLogin::default()
-        };
+        let (username, statement) = token.claims(&jwt.settings, wall().as_secs_f64()).map_err(Denied::BadWord)?;
         self.admit_external(rules, given, Some(&username), statement)
     }
 }

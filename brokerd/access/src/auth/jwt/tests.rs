@@ -14,6 +14,7 @@ use ring::signature::{
 use serde_json::{Value, json};
 
 use super::*;
+use crate::auth::external_auth::ExternalLogin;
 
 const NOW: f64 = 1_000_000.0;
 
@@ -159,12 +160,13 @@ fn missing_or_mistyped_claims_are_refused() {
         Token::parse(text.as_bytes()).unwrap().claims(&settings(), NOW)
     };
     let groups = ["a", "b"].map(str::to_owned).to_vec();
-    assert_eq!(claims(&good), Ok(Claims { username: "ann".into(), groups, until: 1_000_060, issued: 0, rules: None }));
+    let login = ExternalLogin { groups, expires_at: Some(1_000_060), issued_at: Some(0), ..ExternalLogin::default() };
+    assert_eq!(claims(&good), Ok(("ann".into(), login)));
     for (issued, micros) in [(json!(NOW), 1_000_000_000_000), (json!(7.5), 7_500_000), (json!("7"), 0), (json!(-7), 0)]
     {
         let mut claimed = good.clone();
         claimed["iat"] = issued;
-        assert_eq!(claims(&claimed).unwrap().issued, micros, "{claimed}");
+        assert_eq!(claims(&claimed).unwrap().1.issued_at, Some(micros), "{claimed}");
     }
     for (name, value) in [
         ("iss", json!("https://other")),

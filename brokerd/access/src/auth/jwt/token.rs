@@ -5,6 +5,7 @@ use base64::prelude::BASE64_URL_SAFE_NO_PAD;
 use brokerd_config::Jwt;
 use serde_json::{Map, Value};
 
+use crate::auth::external_auth::ExternalLogin;
 use crate::auth::login_acl::LoginAcl;
 
 /// The tolerated difference between the clocks of the issuer and this node, in seconds.
@@ -21,18 +22,6 @@ pub(super) struct Token<'a> {
     claims: Vec<u8>,
 }
 
-#[derive(Debug, PartialEq)]
-pub(super) struct Claims {
-    pub(super) username: String,
-    pub(super) groups: Vec<String>,
-    /// Seconds since 1970.
-    pub(super) until: u64,
-    /// Microseconds since 1970; 0 if the token has no `iat`.
-    pub(super) issued: u64,
-    /// The restrictions of the claim `acl`.
-    pub(super) rules: Option<LoginAcl>,
-}
-
 impl<'a> Token<'a> {
     /// `None` if the password is not a token.
     pub(super) fn parse(password: &'a [u8]) -> Option<Self> {
@@ -47,8 +36,8 @@ impl<'a> Token<'a> {
         Some(Self { algorithm, key_id: text("kid"), message, signature: part(signature)?, claims: part(claims)? })
     }
 
-    /// Verify the signature first. An error is the reason to reject the token.
-    pub(super) fn claims(&self, settings: &Jwt, now: f64) -> Result<Claims, &'static str> {
+    /// The user name and the login. Verify the signature first. An error is the reason to reject the token.
+    pub(super) fn claims(&self, settings: &Jwt, now: f64) -> Result<(String, ExternalLogin), &'static str> {
         let claims: Map<String, Value> = serde_json::from_slice(&self.claims).map_err(|_| "its claims are not JSON")?;
         let text = |name: &str| claims.get(name).and_then(Value::as_str);
         let number = |name: &str| claims.get(name).map(Value::as_f64);
@@ -78,8 +67,9 @@ impl<'a> Token<'a> {
         let groups = groups.map_or(Some(Vec::new()), parse_groups).ok_or("its groups are not a list of texts")?;
         let issued = number("iat").flatten().unwrap_or_default() * 1e6;
         let acl = claims.get(&settings.acl).filter(|acl| !acl.is_null());
-        let rules = acl.map(LoginAcl::parse).transpose()?;
-        Ok(Claims { username, groups, until: until as u64, issued: issued as u64, rules })
+        let acl = acl.map(LoginAcl::parse).transpose()?;
+        let (expires_at, issued_at) = (Some(until as u64), Some(issued as u64));
+        Ok((username, ExternalLogin { groups, expires_at, issued_at, acl, ..ExternalLogin::default() }))
     }
 }
 

@@ -16,6 +16,7 @@ pub(super) enum StoredPassword {
     Slow(Arc<str>),
 }
 
+#[derive(Default)]
 pub(super) struct FastHash {
     /// `None` for a plain password.
     digest: Option<HashDigest>,
@@ -34,8 +35,7 @@ impl StoredPassword {
         let text = String::from_utf8_lossy(hash);
         let (digest, before, after) = match format {
             PasswordHash::Plain => {
-                let (salt_prefix, salt_suffix) = (Vec::new(), Vec::new());
-                return Ok(Self::Fast(FastHash { digest: None, salt_prefix, salt_suffix, expected: hash.to_vec() }));
+                return Ok(Self::Fast(FastHash { expected: hash.to_vec(), ..FastHash::default() }));
             }
             PasswordHash::Auto => return Self::parse_slow(&text).map_err(wrong),
             PasswordHash::Pbkdf2(digest, rounds) => {

@@ -3,7 +3,7 @@
 use std::hash::{BuildHasher, Hash, Hasher};
 use std::time::Duration;
 
-use brokerd_config::{Authz, BackendKind};
+use brokerd_config::Authz;
 use hashbrown::{DefaultHashBuilder, HashTable};
 use mqtt::Time;
 
@@ -21,9 +21,12 @@ pub(super) struct Key<'a> {
     topic: &'a str,
 }
 
-impl<'a> Key<'a> {
-    pub(super) const fn new(source: BackendKind, bits: u8, topic: &'a str) -> Self {
-        Self { tag: bits << 2 | source as u8, topic }
+impl ExternalSource {
+    fn key<'a>(&self, topic: TopicAccess<'a>) -> Key<'a> {
+        let bits = u8::from(self.has_action && topic.is_publish)
+            | u8::from(self.has_retain && topic.retain) << 1
+            | if self.has_qos { topic.qos << 2 } else { 0 };
+        Key { tag: bits << 2 | self.backend.settings.kind as u8, topic: if self.has_topic { topic.name } else { "" } }
     }
 }
 

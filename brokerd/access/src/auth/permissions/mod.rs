@@ -17,10 +17,11 @@ use mqtt::Time;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, timeout_at};
 
+use self::cache::QueryResult;
 pub use self::cache::{AuthzQuery, CacheView, DecisionCache, QueryResults};
-use self::cache::{Key, QueryResult};
 use self::fallback::Fallback;
 pub(super) use self::response::{AuthzReply, has_result};
+use super::acl::topic_of;
 use super::authorize::Check;
 use super::backend::{Backend, Failure, Placeholders, TopicAccess};
 use super::file::{AccessError, OnBadFile};
@@ -118,24 +119,15 @@ impl AuthzSources {
     }
 }
 
-impl ExternalSource {
-    fn key<'a>(&self, topic: TopicAccess<'a>) -> Key<'a> {
-        let bits = u8::from(self.has_action && topic.is_publish)
-            | u8::from(self.has_retain && topic.retain) << 1
-            | if self.has_qos { topic.qos << 2 } else { 0 };
-        Key::new(self.backend.settings.kind, bits, if self.has_topic { topic.name } else { "" })
-    }
-}
-
 impl<'a> Check<'a> {
     /// The access that an external source is queried about; `None` if external sources do not decide this action.
     pub(super) fn topic(&self, action: Action<'a>) -> Option<TopicAccess<'a>> {
-        let (name, is_publish) = match action {
-            Action::Publish(topic) => (topic, true),
-            Action::Subscribe(filter) => (mqtt::topic::parse_share_or_queue(filter).map_or(filter, |it| it.1), false),
+        let is_publish = match action {
+            Action::Publish(_) => true,
+            Action::Subscribe(_) => false,
             Action::Receive(_) => return None,
         };
-        Some(TopicAccess { name, is_publish, qos: self.qos, retain: self.retain })
+        Some(TopicAccess { name: topic_of(action), is_publish, qos: self.qos, retain: self.retain })
     }
 }
 
