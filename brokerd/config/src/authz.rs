@@ -84,15 +84,13 @@ impl Authz {
 pub(super) fn read(r: &mut Reader) -> Authz {
     r.section("authz");
     let default = Authz::default();
-    let no_match = |text: &str| match text {
-        "auto" => Some(NoMatch::Auto),
-        "deny_external" => Some(NoMatch::DenyExternal),
-        "deny" => Some(NoMatch::Deny),
-        "allow" => Some(NoMatch::Allow),
-        _ => None,
-    };
-    let uses_cache = |text: &str| matches!(text, "deny" | "cached").then(|| text == "cached");
-    let uses_cache = r.text("authz.on_down", "deny or cached", uses_cache).unwrap_or(false);
+    let no_match = [
+        ("auto", NoMatch::Auto),
+        ("deny_external", NoMatch::DenyExternal),
+        ("deny", NoMatch::Deny),
+        ("allow", NoMatch::Allow),
+    ];
+    let uses_cache = r.choice("authz.on_down", &[("deny", false), ("cached", true)]).unwrap_or(false);
     let stale_for = r.duration("authz.stale_for", 3600 * SECOND, SECOND..=30 * DAY);
     let backend = |kind| {
         let backend = backends::read(r, kind, Role::Permissions, None);
@@ -102,7 +100,7 @@ pub(super) fn read(r: &mut Reader) -> Authz {
     Authz {
         backends: BackendKind::ALL.into_iter().filter_map(backend).collect(),
         sources: r.list("authz.sources", SOURCES_HINT, |text| Authorizer::all().find(|one| one.name() == text)),
-        no_match: r.text("authz.no_match", "auto, deny_external, deny or allow", no_match).unwrap_or(default.no_match),
+        no_match: r.choice("authz.no_match", &no_match).unwrap_or(default.no_match),
         trust_login: r.boolean("authz.trust_login", default.trust_login),
         trust_username: r.boolean("authz.trust_username", default.trust_username),
         cache_for: r.duration("authz.cache_for", default.cache_for, Duration::ZERO..=DAY),

@@ -10,8 +10,8 @@ use rules::{Format, Shape, ShapeText, Sink, SinkKind, TOPIC_PREFIX};
 
 use super::bridge_address::{self, ADDRESS, Address, Target};
 use super::client_queues;
-use super::notation::is_name;
-use super::reader::Reader;
+use super::notation::{NAME_HINT, is_name};
+use super::reader::{Reader, SYSTEM_CA};
 use super::value::Value;
 
 const CLIENT_ID_HINT: &str = "a text of 1 to 23 bytes, or more if the other broker allows it";
@@ -21,9 +21,7 @@ const TOPIC_HINT: &str =
     "a list of lines PATTERN [out|in|both [QOS [LOCAL-PREFIX REMOTE-PREFIX]]], as in [\"sensors/# out\"]";
 pub(super) const HEADERS: &str =
     "a list of lines NAME: VALUE, without Host, Connection, Content-Length and Transfer-Encoding";
-const SYSTEM_CA: &str = "/etc/ssl/certs/ca-certificates.crt";
 const MAX_ADDRESSES: usize = 16;
-const NAME_HINT: &str = "1 to 64 characters of A-Z a-z 0-9 . _ @ -";
 /// Each bridge has two connections and its own buffers.
 const MAX_BRIDGES: usize = 64;
 pub const DEFAULT_BRIDGE_QUEUE: usize = 256 << 20;
@@ -167,17 +165,7 @@ impl Bridge {
 }
 
 pub(super) fn read(r: &mut Reader) -> Vec<Bridge> {
-    r.section("bridges");
-    if let Some(key) = r.direct_keys("bridges").into_iter().next() {
-        let why = "a bridge needs a name: write [bridges.NAME], or bridges.NAME.address".to_owned();
-        r.refuse_subtree(&key, |key| key.matches('.').count() == 1 && key.starts_with("bridges."), why);
-    }
-    let names = r.names("bridges");
-    if let Some(name) = names.iter().nth(MAX_BRIDGES) {
-        let why = format!("is one of {} bridges; at most {MAX_BRIDGES} are allowed", names.len());
-        r.refuse_subtree(&format!("bridges.{name}"), |key| key.starts_with("bridges."), why);
-        return Vec::new();
-    }
+    let names = r.named_tables("bridges", "bridge", "address", MAX_BRIDGES);
     let bridges: Vec<Bridge> = names.into_iter().map(|name| read_bridge(r, name)).collect();
     for (at, one) in bridges.iter().enumerate() {
         if let Some(other) = bridges[..at].iter().find(|other| share_a_session(one, other)) {
@@ -212,17 +200,15 @@ fn read_bridge(r: &mut Reader, name: String) -> Bridge {
         "3.1.1" => Some(false),
         _ => None,
     };
-    let text = |text: &str| (text.len() <= 65_535 && !text.contains('\0')).then(|| text.to_owned());
-    let id = |it: &str| text(it).filter(|it| !it.is_empty());
+    let is_text = |text: &str| text.len() <= 65_535 && !text.contains('\0');
+    let is_id = |it: &str| is_text(it) && !it.is_empty();
     let is_v5 = r.text(&key("protocol"), "5.0 or 3.1.1, in quotes", version).unwrap_or(true);
-    let server_name = |it: &str| rustls::pki_types::ServerName::try_from(it).is_ok().then(|| it.to_owned());
+    let is_server_name = |it: &str| rustls::pki_types::ServerName::try_from(it).is_ok();
     let protocol_name = |it: &str| (1..=255).contains(&it.len()).then(|| it.to_owned());
-    let topic_name = |it: &str| mqtt::topic::valid_name(it).then(|| it.to_owned());
     let seconds = Duration::from_secs;
     let headers = r.list(&key("headers"), HEADERS, header);
-    let (sink, method) = (read_sink(r, &section, &addresses[0], &headers), |it: &str| {
-        METHODS.into_iter().find(|known| known.eq_ignore_ascii_case(it))
-    });
+    let sink = read_sink(r, &section, &addresses[0], &headers);
+    let method = |it: &str| METHODS.into_iter().find(|known| known.eq_ignore_ascii_case(it));
     Bridge {
         topics: read_topics(r, &key("topic"), target == Target::Mqtt && addresses[0].is_valid()),
         sink,
@@ -233,8 +219,8 @@ fn read_bridge(r: &mut Reader, name: String) -> Bridge {
         port,
         has_tls,
         is_v5,
-        client_id: r.text(&key("remote_clientid"), CLIENT_ID_HINT, id).unwrap_or_default(),
-        username: r.text(&user, USER_HINT, text),
+        client_id: r.string(&key("remote_clientid"), CLIENT_ID_HINT, is_id).unwrap_or_default(),
+        username: r.string(&user, USER_HINT, is_text),
         password_file: r.path(&password_file),
         tls_ca: r.path(&key("tls_ca")).unwrap_or_else(|| SYSTEM_CA.into()),
         tls_own: client_certificate(r, &section),
@@ -244,7 +230,7 @@ fn read_bridge(r: &mut Reader, name: String) -> Bridge {
         addresses,
         proxy: r.text(&key("proxy"), "http://HOST:PORT", parse_proxy),
         timeout: r.duration(&key("timeout"), seconds(30), seconds(1)..=seconds(3600)),
-        tls_server_name: r.text(&key("tls_server_name"), "a host name or an IP address", server_name),
+        tls_server_name: r.string(&key("tls_server_name"), "a host name or an IP address", is_server_name),
         tls_alpn: r.list(&key("tls_alpn"), "a list of protocol names", protocol_name),
         headers,
         headers_file: r.path(&key("headers_file")),
@@ -255,7 +241,7 @@ fn read_bridge(r: &mut Reader, name: String) -> Bridge {
         // A 3.1.1 broker cannot tell its limit, and that of AWS IoT Core is 100.
         max_inflight: r.integer(&key("max_inflight"), if is_v5 { 1000 } else { 100 }, 1..=1000),
         max_packet_size: r.size(&key("max_packet_size"), 256 << 20, 128..=256 << 20),
-        state_topic: r.text(&key("state_topic"), "a topic without wildcards", topic_name),
+        state_topic: r.string(&key("state_topic"), "a topic without wildcards", mqtt::topic::valid_name),
         name,
     }
 }
@@ -281,8 +267,8 @@ fn read_sink(r: &mut Reader, section: &str, address: &Address, headers: &[(Strin
         Target::Kafka { .. } => SinkKind::Kafka,
         Target::Mqtt | Target::Rules => SinkKind::Mqtt,
     };
-    let [body, path, key] = ["body", "path", "key"]
-        .map(|name| r.text(&format!("{section}.{name}"), TEMPLATE_HINT, |it| Some(it.to_owned())));
+    let [body, path, key] =
+        ["body", "path", "key"].map(|name| r.string(&format!("{section}.{name}"), TEMPLATE_HINT, |_| true));
     let text = ShapeText {
         body: body.as_deref(),
         path: path.as_deref(),
@@ -303,14 +289,12 @@ fn read_sink(r: &mut Reader, section: &str, address: &Address, headers: &[(Strin
 fn read_addresses(r: &mut Reader, key: &str) -> Vec<Address> {
     let texts = r.read(key, ADDRESS, |entry| match &entry.value {
         Value::List(items) if (1..=MAX_ADDRESSES).contains(&items.len()) => {
-            items.iter().map(|item| if let Value::Text(text) = item { Some(text.clone()) } else { None }).collect()
+            items.iter().map(|item| item.as_text().map(str::to_owned)).collect()
         }
         Value::List(_) => None,
         _ => Some(vec![entry.text()?.to_owned()]),
     });
-    if !r.is_set(key) {
-        r.refuse(key, format!("is missing: expected {ADDRESS}"));
-    }
+    r.require(key, ADDRESS);
     let parsed: Result<Vec<_>, _> = texts.iter().flatten().map(|text| bridge_address::parse(text)).collect();
     let differ = |pair: &[Address]| match [&pair[0].target, &pair[1].target] {
         [one @ Target::Kafka { .. }, other] => one != other || pair[0].has_tls != pair[1].has_tls,
@@ -329,17 +313,16 @@ fn read_addresses(r: &mut Reader, key: &str) -> Vec<Address> {
 
 /// Reads the statement, which only PostgreSQL needs.
 fn add_statement(r: &mut Reader, key: &str, addresses: &mut [Address]) {
-    let fits = |text: &str| (text.contains("$1") && !text.contains('\0')).then(|| text.to_owned());
-    let text = r.text(key, STATEMENT, fits).unwrap_or_default();
+    let text = r.string(key, STATEMENT, |text| text.contains("$1") && !text.contains('\0')).unwrap_or_default();
     let (mut is_needed, is_valid) = (false, addresses.iter().all(Address::is_valid));
     for address in addresses {
         if let Target::Postgres { statement, .. } = &mut address.target {
             (*statement, is_needed) = (text.clone(), true);
         }
     }
-    if is_needed && !r.is_set(key) {
-        r.refuse(key, format!("is missing: expected {STATEMENT}"));
-    } else if !is_needed && is_valid && r.is_set(key) {
+    if is_needed {
+        r.require(key, STATEMENT);
+    } else if is_valid && r.is_set(key) {
         r.refuse(key, "is only for PostgreSQL: remove it, or write postgres://HOST/DATABASE as the address");
     }
 }
@@ -377,8 +360,8 @@ fn parse_proxy(text: &str) -> Option<(String, u16)> {
 /// Reports each invalid line with its position and the reason.
 fn read_topics(r: &mut Reader, key: &str, is_needed: bool) -> Vec<BridgeTopic> {
     let lines = r.list(key, TOPIC_HINT, |line| Some(line.to_owned()));
-    if is_needed && !r.is_set(key) {
-        r.refuse(key, format!("is missing: expected {TOPIC_HINT}"));
+    if is_needed {
+        r.require(key, TOPIC_HINT);
     }
     if lines.len() > MAX_TOPICS {
         r.refuse(key, format!("has {} lines; at most {MAX_TOPICS} are allowed", lines.len()));

@@ -4,14 +4,13 @@ use std::net::{IpAddr, SocketAddr};
 use std::path::PathBuf;
 use std::time::Duration;
 
-use super::notation::{is_path, parse_address};
+use super::notation::parse_address;
 use super::reader::Reader;
 
 /// Where Kubernetes puts the credentials for its API.
 const SERVICE_ACCOUNT: &str = "/var/run/secrets/kubernetes.io/serviceaccount";
 const DNS_NAME: &str = "a name of DNS: 1 to 253 characters of A-Z a-z 0-9 . _ -";
 const URL_HINT: &str = "http:// or https:// and a host, with a port if it is not 80 or 443";
-const PATH_HINT: &str = "a path";
 /// An etcd cluster usually has three or five endpoints.
 const MAX_ENDPOINTS: usize = 16;
 
@@ -100,15 +99,9 @@ fn read_period(r: &mut Reader, key: &str) -> Duration {
 }
 
 fn read_dns(r: &mut Reader) -> Dns {
-    let name =
-        r.text("cluster.dns.name", DNS_NAME, |text| is_dns_name(text).then(|| text.to_owned())).unwrap_or_default();
-    let record = |text: &str| match text {
-        "a" => Some(Some(DnsRecord::A)),
-        "srv" => Some(Some(DnsRecord::Srv)),
-        "auto" => Some(None),
-        _ => None,
-    };
-    let record = r.text("cluster.dns.record", "a, srv or auto", record).flatten();
+    let name = r.string("cluster.dns.name", DNS_NAME, is_dns_name).unwrap_or_default();
+    let records = [("a", Some(DnsRecord::A)), ("srv", Some(DnsRecord::Srv)), ("auto", None)];
+    let record = r.choice("cluster.dns.record", &records).flatten();
     let server = "an IP address and a port, as in 10.0.0.53:53";
     Dns {
         record: record.unwrap_or(if name.starts_with('_') { DnsRecord::Srv } else { DnsRecord::A }),
@@ -125,14 +118,11 @@ fn read_etcd(r: &mut Reader) -> Etcd {
     let fits = |text: &str| {
         (1..=128).contains(&text.len()) && text.bytes().all(|byte| byte.is_ascii_graphic()) && !text.ends_with('/')
     };
-    let user = |text: &str| (!text.is_empty() && text.len() <= 256).then(|| text.to_owned());
-    let login = r.text("cluster.etcd.user", "a text of 1 to 256 bytes", user);
-    let password = read_path(r, "cluster.etcd.password_file");
+    let login = r.string("cluster.etcd.user", "a text of 1 to 256 bytes", |text| (1..=256).contains(&text.len()));
+    let password = r.path("cluster.etcd.password_file");
     Etcd {
         endpoints: r.list("cluster.etcd.endpoints", endpoints, |text| is_url(text).then(|| text.to_owned())),
-        prefix: r
-            .text("cluster.etcd.prefix", prefix, |text| fits(text).then(|| text.to_owned()))
-            .unwrap_or_else(|| "/brokerd".into()),
+        prefix: r.string("cluster.etcd.prefix", prefix, fits).unwrap_or_else(|| "/brokerd".into()),
         // etcd extends shorter leases.
         ttl: r.duration(
             "cluster.etcd.ttl",
@@ -140,23 +130,22 @@ fn read_etcd(r: &mut Reader) -> Etcd {
             Duration::from_secs(2)..=Duration::from_secs(3600),
         ),
         login: login.zip(password),
-        ca_file: read_path(r, "cluster.etcd.ca_file"),
-        own: read_path(r, "cluster.etcd.certificate_file").zip(read_path(r, "cluster.etcd.key_file")),
+        ca_file: r.path("cluster.etcd.ca_file"),
+        own: r.path("cluster.etcd.certificate_file").zip(r.path("cluster.etcd.key_file")),
     }
 }
 
 fn read_kubernetes(r: &mut Reader) -> Kubernetes {
-    let named = |text: &str| is_dns_name(text).then(|| text.to_owned());
     Kubernetes {
-        namespace: r.text("cluster.kubernetes.namespace", DNS_NAME, named),
-        service: r.text("cluster.kubernetes.service", DNS_NAME, named).unwrap_or_default(),
-        port_name: r.text("cluster.kubernetes.port_name", DNS_NAME, named).unwrap_or_else(|| "gossip".into()),
-        statefulset: r.text("cluster.kubernetes.statefulset", DNS_NAME, named),
+        namespace: r.string("cluster.kubernetes.namespace", DNS_NAME, is_dns_name),
+        service: r.string("cluster.kubernetes.service", DNS_NAME, is_dns_name).unwrap_or_default(),
+        port_name: r.string("cluster.kubernetes.port_name", DNS_NAME, is_dns_name).unwrap_or_else(|| "gossip".into()),
+        statefulset: r.string("cluster.kubernetes.statefulset", DNS_NAME, is_dns_name),
         api: r
-            .text("cluster.kubernetes.api", URL_HINT, |text| is_url(text).then(|| text.to_owned()))
+            .string("cluster.kubernetes.api", URL_HINT, is_url)
             .unwrap_or_else(|| "https://kubernetes.default.svc".into()),
-        token_file: read_path(r, "cluster.kubernetes.token_file").unwrap_or_else(|| account_file("token")),
-        ca_file: read_path(r, "cluster.kubernetes.ca_file").unwrap_or_else(|| account_file("ca.crt")),
+        token_file: r.path("cluster.kubernetes.token_file").unwrap_or_else(|| account_file("token")),
+        ca_file: r.path("cluster.kubernetes.ca_file").unwrap_or_else(|| account_file("ca.crt")),
         namespace_file: account_file("namespace"),
         period: read_period(r, "cluster.kubernetes.period"),
     }
@@ -164,10 +153,6 @@ fn read_kubernetes(r: &mut Reader) -> Kubernetes {
 
 fn account_file(file: &str) -> PathBuf {
     PathBuf::from(SERVICE_ACCOUNT).join(file)
-}
-
-fn read_path(r: &mut Reader, key: &str) -> Option<PathBuf> {
-    r.text(key, PATH_HINT, |text| is_path(text).then(|| text.into()))
 }
 
 pub(super) fn check(r: &mut Reader, discovery: &Discovery) {

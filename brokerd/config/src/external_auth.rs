@@ -6,15 +6,13 @@ use std::time::Duration;
 use super::backends::{self, AuthBackend, BackendKind, Role};
 use super::discovery::{is_cleartext, is_url};
 use super::notation::is_path;
-use super::reader::Reader;
+use super::reader::{Reader, SYSTEM_CA};
 use super::{Auth, Config};
 
 const KEYS_HINT: &str = "a path, or an https URL, as in https://id.example.org/jwks";
 pub(super) const URL_HINT: &str = "an http or https URL, as in https://users.example.org/mqtt";
 const TEXT_HINT: &str = "a text of 1 to 1024 bytes";
-const ON_DOWN: &str = "refuse, cached or next";
 const HASH_HINT: &str = "auto, plain, DIGEST, DIGEST:prefix, DIGEST:suffix or pbkdf2:DIGEST:ROUNDS";
-pub(super) const SYSTEM_CA: &str = "/etc/ssl/certs/ca-certificates.crt";
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Url {
@@ -153,8 +151,7 @@ pub enum OnDown {
 }
 
 fn read_text(r: &mut Reader, key: &str) -> Option<String> {
-    let fits = |text: &str| (1..=1024).contains(&text.len()) && !text.contains(char::is_control);
-    r.text(key, TEXT_HINT, |text| fits(text).then(|| text.to_owned()))
+    r.string(key, TEXT_HINT, |text| (1..=1024).contains(&text.len()) && !text.contains(char::is_control))
 }
 
 /// Reads all keys, so that they are known, but returns `None` if the source is not configured.
@@ -181,16 +178,11 @@ pub(super) fn read_logins(r: &mut Reader, hash_queue: usize) -> [Option<AuthLogi
 }
 
 fn read_login(r: &mut Reader, kind: BackendKind, queue: Option<usize>) -> Option<AuthLogin> {
-    let on_down = |text: &str| match text {
-        "refuse" => Some(OnDown::Refuse),
-        "cached" => Some(OnDown::Cached),
-        "next" => Some(OnDown::Next),
-        _ => None,
-    };
+    let on_down = [("refuse", OnDown::Refuse), ("cached", OnDown::Cached), ("next", OnDown::Next)];
     let (second, day) = (Duration::from_secs(1), Duration::from_secs(86_400));
     let key = |name: &str| format!("{}.{name}", kind.section(Role::Login));
     let backend = backends::read(r, kind, Role::Login, queue);
-    let on_down = r.text(&key("on_down"), ON_DOWN, on_down).unwrap_or(OnDown::Refuse);
+    let on_down = r.choice(&key("on_down"), &on_down).unwrap_or(OnDown::Refuse);
     let cache_for = r.duration(&key("cache_for"), 3600 * second, second..=30 * day);
     let refused_for = r.duration(&key("refused_for"), 10 * second, Duration::ZERO..=300 * second);
     let hash = (kind != BackendKind::Http).then(|| r.text(&key("password_hash"), HASH_HINT, PasswordHash::parse));

@@ -40,10 +40,7 @@ impl Entry {
 
     /// The value as a string, even if it was typed without quotes and parsed as another type.
     pub(super) fn text(&self) -> Option<&str> {
-        match &self.value {
-            Value::Text(text) => Some(text),
-            _ => self.raw.as_deref(),
-        }
+        self.value.as_text().or(self.raw.as_deref())
     }
 }
 

@@ -7,18 +7,14 @@ use std::sync::Arc;
 
 use super::listen::Listen;
 use super::network::Network;
-use super::notation::{is_name, is_path, loopback};
+use super::notation::{NAME_HINT, is_name, is_path, loopback};
 use super::reader::Reader;
+use super::sections::{ADDRESS, BILLION, MAX_PACKET_SIZE};
 use super::{Authenticator, authenticators};
 
-/// An upper bound that fits every table, and does not overflow when multiplied by the size of a row.
-const BILLION: usize = 1_000_000_000;
 /// Each listener is a task. A higher count points to a bug in a configuration generator.
 const MAX_LISTENERS: usize = 64;
-const MAX_PACKET_SIZE: u32 = 268_435_460;
 
-const ADDRESS: &str = "an IP address (or localhost) and a port, as in 127.0.0.1:1883; port 0 lets the kernel choose";
-const NAME_HINT: &str = "1 to 64 characters of A-Z a-z 0-9 . _ @ -";
 const ORIGIN: &str = "a list of origins, as in [\"https://example.com\", \"http://localhost:3000\"], or [\"*\"]";
 const SOCKET_HINT: &str = "an absolute path of at most 107 bytes";
 
@@ -195,12 +191,7 @@ pub(super) fn read(r: &mut Reader) -> Listeners {
     if names.is_empty() {
         names.push((Kind::Tcp, "default".into()));
     }
-    let mut all = BTreeMap::new();
-    for (kind, name) in names {
-        let listener = read_listener(r, kind, &name);
-        all.insert((kind, name), listener);
-    }
-    Listeners(all)
+    Listeners(names.into_iter().map(|(kind, name)| ((kind, name.clone()), read_listener(r, kind, &name))).collect())
 }
 
 /// Refuses keys of a listener directly in `[listeners.tcp]`, and an address as the value of `listeners.tcp.default`.
@@ -249,8 +240,8 @@ fn read_rates(r: &mut Reader, whose: &str) -> Rates {
 fn read_bind(r: &mut Reader, kind: Kind, name: &str, section: &str) -> Bind {
     let key = format!("{section}.bind");
     let bind = r.text(&key, ADDRESS, Listen::parse);
-    if bind.is_none() && name != "default" && !r.is_set(&key) {
-        r.refuse(&key, format!("is missing: expected {ADDRESS}"));
+    if name != "default" {
+        r.require(&key, ADDRESS);
     }
     Bind::Address(bind.unwrap_or(loopback(kind.default_port()).into()))
 }
@@ -260,9 +251,7 @@ fn read_socket(r: &mut Reader, section: &str) -> Bind {
     // `sockaddr_un` holds 108 bytes, including the final zero.
     let fits = |text: &str| is_path(text) && text.starts_with('/') && text.len() <= 107;
     let path = r.text(&key, SOCKET_HINT, |text| fits(text).then(|| PathBuf::from(text)));
-    if path.is_none() && !r.is_set(&key) {
-        r.refuse(&key, format!("is missing: expected {SOCKET_HINT}"));
-    }
+    r.require(&key, SOCKET_HINT);
     let octal = |text: &str| u32::from_str_radix(text, 8).ok().filter(|mode| *mode <= 0o777 && text.len() <= 4);
     let mode = r.text(&format!("{section}.mode"), "permission bits in octal, in quotes, as in \"0660\"", octal);
     Bind::Path { path: path.unwrap_or_default(), mode: mode.unwrap_or(0o660) }
@@ -278,11 +267,10 @@ fn read_networks(r: &mut Reader, kind: Kind, key: &str) -> Vec<Network> {
 fn read_tls(r: &mut Reader, section: &str) -> Tls {
     let mut file = |name: &str, is_needed: bool| {
         let key = format!("{section}.{name}");
-        let path = r.path(&key);
-        if is_needed && path.is_none() && !r.is_set(&key) {
-            r.refuse(&key, "is missing: expected a path");
+        if is_needed {
+            r.require(&key, "a path");
         }
-        path
+        r.path(&key)
     };
     let (certificate, key) = (file("certificate", true), file("key", true));
     let (client_ca, crl) = (file("client_ca", false), file("crl", false));
@@ -308,8 +296,7 @@ fn read_ws_path(r: &mut Reader, key: &str) -> String {
     let fits = |text: &str| {
         text.starts_with('/') && text.len() <= 255 && text.bytes().all(|byte| byte.is_ascii_graphic() && byte != b'?')
     };
-    let path = r.text(key, "a path of a URL, as in /mqtt", |text| fits(text).then(|| text.to_owned()));
-    path.unwrap_or_else(|| "/mqtt".into())
+    r.string(key, "a path of a URL, as in /mqtt", fits).unwrap_or_else(|| "/mqtt".into())
 }
 
 fn parse_origin(text: &str) -> Option<String> {

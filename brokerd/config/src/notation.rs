@@ -3,6 +3,8 @@ use std::time::Duration;
 
 use super::{Secret, typos};
 
+/// What [`is_name`] accepts.
+pub(super) const NAME_HINT: &str = "1 to 64 characters of A-Z a-z 0-9 . _ @ -";
 const TIME_UNITS: [(&str, u64); 5] = [("d", 86_400_000), ("h", 3_600_000), ("m", 60_000), ("s", 1_000), ("ms", 1)];
 
 const SIZE_UNITS: [(&str, u64); 9] = [

@@ -17,6 +17,8 @@ use super::rows::{self, Row};
 use super::value::Value;
 use super::{Problem, Source, notation, typos};
 
+pub(super) const SYSTEM_CA: &str = "/etc/ssl/certs/ca-certificates.crt";
+
 pub(super) trait Number: Copy + PartialOrd + Display + TryFrom<u64> + TryInto<u64> {}
 impl<T: Copy + PartialOrd + Display + TryFrom<u64> + TryInto<u64>> Number for T {}
 
@@ -71,6 +73,22 @@ impl Reader {
         self.entries.keys().filter_map(inside).collect()
     }
 
+    /// Declares a section of named tables, such as `bridges`, and returns the names. Returns none if there are more than
+    /// `most`. `noun` and `main_key` are for the error about a table without a name.
+    pub(super) fn named_tables(&mut self, section: &str, noun: &str, main_key: &str, most: usize) -> BTreeSet<String> {
+        self.section(section);
+        let prefix = format!("{section}.");
+        if let Some(key) = self.direct_keys(section).first() {
+            let why = format!("a {noun} needs a name: write [{section}.NAME], or {section}.NAME.{main_key}");
+            self.refuse_subtree(key, |key| key.matches('.').count() == 1 && key.starts_with(&prefix), why);
+        }
+        let names = self.names(section);
+        let Some(name) = names.iter().nth(most) else { return names };
+        let why = format!("is one of {} {section}; at most {most} are allowed", names.len());
+        self.refuse_subtree(&format!("{prefix}{name}"), |key| key.starts_with(&prefix), why);
+        BTreeSet::new()
+    }
+
     /// The keys with a value directly in a section, such as `listeners.tcp.bind`.
     pub(super) fn direct_keys(&self, section: &str) -> Vec<String> {
         let is_value = |(key, entry): &(&String, &Entry)| {
@@ -100,11 +118,21 @@ impl Reader {
         self.read(key, allowed, |entry| parse(entry.text()?))
     }
 
+    pub(super) fn string(&mut self, key: &str, allowed: &str, is_valid: impl FnOnce(&str) -> bool) -> Option<String> {
+        self.text(key, allowed, |text| is_valid(text).then(|| text.to_owned()))
+    }
+
+    /// Reads one of several words, and returns its value. An error lists the words.
+    pub(super) fn choice<T: Copy>(&mut self, key: &str, choices: &[(&str, T)]) -> Option<T> {
+        let words: Vec<&str> = choices.iter().map(|(word, _)| *word).collect();
+        let (last, others) = words.split_last()?;
+        let allowed = format!("{} or {last}", others.join(", "));
+        self.text(key, &allowed, |text| choices.iter().find(|(word, _)| *word == text).map(|(_, value)| *value))
+    }
+
     pub(super) fn list<T>(&mut self, key: &str, allowed: &str, parse: impl Fn(&str) -> Option<T>) -> Vec<T> {
         let taken = self.read(key, allowed, |entry| match (&entry.value, &entry.raw) {
-            (Value::List(items), _) => {
-                items.iter().map(|item| if let Value::Text(text) = item { parse(text) } else { None }).collect()
-            }
+            (Value::List(items), _) => items.iter().map(|item| parse(item.as_text()?)).collect(),
             (_, Some(typed)) => {
                 let plain = entry.text().unwrap_or(typed);
                 plain.split(',').map(str::trim).filter(|item| !item.is_empty()).map(parse).collect()
@@ -147,49 +175,44 @@ impl Reader {
 
     pub(super) fn integer<T: Number>(&mut self, key: &str, default: T, range: RangeInclusive<T>) -> T {
         let allowed = format!("an integer from {} to {}", range.start(), range.end());
-        let taken = self.read(key, &allowed, |entry| match entry.value {
-            Value::Integer(number) => in_range(u64::try_from(number).ok()?, &range),
-            _ => None,
-        });
-        taken.unwrap_or(default)
+        self.number(key, &allowed, &range, |_| None).unwrap_or(default)
     }
 
     pub(super) fn size<T: Number>(&mut self, key: &str, default: T, range: RangeInclusive<T>) -> T {
         let shown = |bytes: &T| notation::format_size((*bytes).try_into().unwrap_or(u64::MAX));
         let (least, most) = (shown(range.start()), shown(range.end()));
         let allowed = format!("a number of bytes or a size such as 64KiB or 1MB, from {least} to {most}");
-        let taken = self.read(key, &allowed, |entry| match entry.value {
-            Value::Integer(bytes) => in_range(u64::try_from(bytes).ok()?, &range),
-            _ => in_range(notation::parse_size(entry.text()?)?, &range),
-        });
-        taken.unwrap_or(default)
+        self.number(key, &allowed, &range, notation::parse_size).unwrap_or(default)
     }
 
     /// Reads a duration that MQTT counts in whole seconds.
     pub(super) fn seconds<T: Number>(&mut self, key: &str, default: T, range: RangeInclusive<T>) -> T {
-        self.quantity(key, default, range, "seconds, or a time such as 30m or 2h", notation::parse_seconds)
+        let allowed =
+            format!("an integer from {} to {} seconds, or a time such as 30m or 2h", range.start(), range.end());
+        self.number(key, &allowed, &range, notation::parse_seconds).unwrap_or(default)
     }
 
     /// Reads a length that MQTT limits.
     pub(super) fn bytes<T: Number>(&mut self, key: &str, default: T, range: RangeInclusive<T>) -> T {
-        self.quantity(key, default, range, "bytes, or a size such as 1KiB", notation::parse_size)
+        let allowed = format!("an integer from {} to {} bytes, or a size such as 1KiB", range.start(), range.end());
+        self.number(key, &allowed, &range, notation::parse_size).unwrap_or(default)
     }
 
     /// Reads an integer, or a text with a unit.
-    fn quantity<T: Number>(
+    fn number<T: Number>(
         &mut self,
         key: &str,
-        default: T,
-        range: RangeInclusive<T>,
-        unit: &str,
+        allowed: &str,
+        range: &RangeInclusive<T>,
         parse: fn(&str) -> Option<u64>,
-    ) -> T {
-        let allowed = format!("an integer from {} to {} {unit}", range.start(), range.end());
-        let taken = self.read(key, &allowed, |entry| match entry.value {
-            Value::Integer(number) => in_range(u64::try_from(number).ok()?, &range),
-            _ => in_range(parse(entry.text()?)?, &range),
-        });
-        taken.unwrap_or(default)
+    ) -> Option<T> {
+        self.read(key, allowed, |entry| {
+            let number = match entry.value {
+                Value::Integer(number) => u64::try_from(number).ok()?,
+                _ => parse(entry.text()?)?,
+            };
+            T::try_from(number).ok().filter(|number| range.contains(number))
+        })
     }
 
     pub(super) fn duration(&mut self, key: &str, default: Duration, range: RangeInclusive<Duration>) -> Duration {
@@ -203,8 +226,4 @@ impl Reader {
     pub(super) fn known(&self) -> &BTreeMap<String, String> {
         &self.known
     }
-}
-
-fn in_range<T: Number>(number: u64, range: &RangeInclusive<T>) -> Option<T> {
-    T::try_from(number).ok().filter(|number| range.contains(number))
 }

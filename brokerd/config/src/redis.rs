@@ -1,10 +1,10 @@
-//! `[persistence.redis]`: its keys, and the file of `password_file`.
+//! `[persistence.redis]`: its keys.
 
 use std::time::Duration;
 
+use super::Redis;
 use super::notation::parse_secret;
 use super::reader::Reader;
-use super::{Redis, Secret};
 
 const ADDRESS: &str =
     "redis://HOST:PORT, rediss://HOST:PORT (with TLS) or unix:///PATH, without user, password and database";
@@ -14,10 +14,9 @@ pub(super) fn read(r: &mut Reader) -> Redis {
     r.section("persistence.redis");
     let server = read_server(r, "persistence.redis");
     let is_prefix = |text: &str| (1..=64).contains(&text.len()) && text.bytes().all(|byte| byte.is_ascii_graphic());
-    let prefix = |text: &str| is_prefix(text).then(|| text.to_owned());
     let times = Duration::from_millis(100)..=Duration::from_secs(60);
     Redis {
-        prefix: r.text("persistence.redis.prefix", PREFIX, prefix).unwrap_or_else(|| "{brokerd}:".into()),
+        prefix: r.string("persistence.redis.prefix", PREFIX, is_prefix).unwrap_or_else(|| "{brokerd}:".into()),
         timeout: r.duration("persistence.redis.timeout", server.timeout, times),
         ..server
     }
@@ -26,11 +25,9 @@ pub(super) fn read(r: &mut Reader) -> Redis {
 /// Reads the keys for the address and the login.
 pub(super) fn read_server(r: &mut Reader, section: &str) -> Redis {
     let key = |name: &str| format!("{section}.{name}");
-    let address = |text: &str| is_address(text).then(|| text.to_owned());
-    let user = |text: &str| (!text.is_empty()).then(|| text.to_owned());
     Redis {
-        address: r.text(&key("address"), ADDRESS, address).unwrap_or_else(|| "redis://127.0.0.1:6379".into()),
-        user: r.text(&key("user"), "a text", user),
+        address: r.string(&key("address"), ADDRESS, is_address).unwrap_or_else(|| "redis://127.0.0.1:6379".into()),
+        user: r.string(&key("user"), "a text", |text| !text.is_empty()),
         password: r.text(&key("password"), "a text", parse_secret),
         password_file: r.path(&key("password_file")),
         database: r.integer(&key("database"), 0, 0..=65_535),
@@ -47,18 +44,6 @@ fn is_address(text: &str) -> bool {
     let is_tcp = tcp.is_some_and(|rest| !rest.is_empty() && !rest.contains('/'));
     let is_unix = text.strip_prefix("unix://").is_some_and(|path| path.starts_with('/') && path.len() > 1);
     plain && (is_tcp || is_unix)
-}
-
-pub(super) fn check(r: &mut Reader, redis: &mut Redis) {
-    let key = "persistence.redis.password_file";
-    let Some(path) = &redis.password_file else { return };
-    if r.is_set("persistence.redis.password") {
-        return r.refuse(key, "persistence.redis.password is set too: remove one of the two");
-    }
-    match files::read_secret(path, files::Others::Nothing) {
-        Ok(text) => redis.password = Some(Secret::new(text)),
-        Err(why) => r.refuse(key, why),
-    }
 }
 
 #[cfg(test)]

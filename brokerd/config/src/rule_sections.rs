@@ -11,17 +11,8 @@ const ACTIONS: &str = "a list of \"TYPE:NAME\" for a bridge, \"console\", \"reje
 const EXAMPLES: &str = "a list of at most 32 tables of topic, payload and rows";
 
 pub(super) fn read(r: &mut Reader, bridges: &[Bridge]) -> Vec<Definition> {
-    r.section("rules");
-    if let Some(key) = r.direct_keys("rules").into_iter().next() {
-        let why = "a rule needs a name: write [rules.NAME], or rules.NAME.sql".to_owned();
-        r.refuse_subtree(&key, |key| key.matches('.').count() == 1 && key.starts_with("rules."), why);
-    }
-    let (names, sinks) = (r.names("rules"), sinks(bridges));
-    if let Some(name) = names.iter().nth(MAX_RULES) {
-        let why = format!("is one of {} rules; at most {MAX_RULES} are allowed", names.len());
-        r.refuse_subtree(&format!("rules.{name}"), |key| key.starts_with("rules."), why);
-        return Vec::new();
-    }
+    let names = r.named_tables("rules", "rule", "sql", MAX_RULES);
+    let sinks = sinks(bridges);
     let knows_sinks = bridges.iter().flat_map(|bridge| &bridge.addresses).all(|address| address.is_valid());
     names.into_iter().map(|name| read_rule(r, name, &sinks, knows_sinks)).collect()
 }

@@ -1,10 +1,10 @@
-//! Cross-key validation, and the loading of the cluster secret.
+//! Cross-key validation, and the loading of the cluster secret and the passwords of the store.
 
 use std::net::SocketAddr;
 use std::path::Path;
 
 use super::reader::Reader;
-use super::{Bind, Config, Discovery, Endpoint, Listen, Secret, discovery};
+use super::{Bind, Config, Discovery, Endpoint, Listen, Persistence, Secret, discovery};
 
 /// The minimum length of `cluster.secret` in bytes. One captured datagram lets an attacker guess it offline.
 const MIN_SECRET_LEN: usize = 16;
@@ -18,8 +18,10 @@ const NO_SECRET: &str = "clustering needs a secret: create one with `brokerctl c
 /// Checks the configuration, and sets values that depend on other keys.
 pub(super) fn check(reader: &mut Reader, config: &mut Config) {
     load_secret(reader, config);
-    super::redis::check(reader, &mut config.persistence.redis);
-    super::sql::check(reader, &mut config.persistence);
+    let Persistence { redis, postgres, mysql, .. } = &mut config.persistence;
+    load_password(reader, "persistence.redis", redis.password_file.as_deref(), &mut redis.password);
+    load_password(reader, "persistence.postgres", postgres.password_file.as_deref(), &mut postgres.password);
+    load_password(reader, "persistence.mysql", mysql.password_file.as_deref(), &mut mysql.password);
     super::external_auth::check(reader, config);
     super::authenticators::check(reader, config);
     super::authz::check(reader, &config.auth);
@@ -31,6 +33,18 @@ pub(super) fn check(reader: &mut Reader, config: &mut Config) {
     check_session_expiry(reader, config);
     super::bridge_rules::check(reader, config);
     super::sizes::check(reader, config);
+}
+
+fn load_password(r: &mut Reader, section: &str, file: Option<&Path>, password: &mut Option<Secret>) {
+    let Some(path) = file else { return };
+    let key = format!("{section}.password_file");
+    if r.is_set(&format!("{section}.password")) {
+        return r.refuse(&key, format!("{section}.password is set too: remove one of the two"));
+    }
+    match files::read_secret(path, files::Others::Nothing) {
+        Ok(text) => *password = Some(Secret::new(text)),
+        Err(why) => r.refuse(&key, why),
+    }
 }
 
 fn load_secret(r: &mut Reader, config: &mut Config) {

@@ -5,7 +5,9 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use super::listen::Listen;
-use super::notation::{is_name, is_path, loopback, parse_address, parse_duration, parse_secret, seed_address};
+use super::notation::{
+    NAME_HINT, is_name, is_path, loopback, parse_address, parse_duration, parse_secret, seed_address,
+};
 use super::reader::Reader;
 use super::{
     Admin, Auth, AutoSubscribe, Backend, Cluster, Commit, Config, DefaultPriority, DenyAction, Disk, Endpoint,
@@ -18,14 +20,13 @@ const MIB: usize = 1 << 20;
 const GIB: usize = 1 << 30;
 const TIB: usize = 1 << 40;
 /// An upper bound that fits every table, and does not overflow when multiplied by the size of a row.
-const BILLION: usize = 1_000_000_000;
+pub(super) const BILLION: usize = 1_000_000_000;
 /// The largest Remaining Length, 268,435,455, with its four bytes and the first byte [MQTT-2.1.4].
-const MAX_PACKET_SIZE: u32 = 268_435_460;
+pub(super) const MAX_PACKET_SIZE: u32 = 268_435_460;
 
-const ADDRESS: &str = "an IP address (or localhost) and a port, as in 127.0.0.1:1883; port 0 lets the kernel choose";
+pub(super) const ADDRESS: &str =
+    "an IP address (or localhost) and a port, as in 127.0.0.1:1883; port 0 lets the kernel choose";
 const REFERENCE_HINT: &str = "a text of 1 to 1024 bytes without blanks, as in b1.example.org:1883";
-const WAIT_HINT: &str = "a time with its unit (ms, s, m, h, d), from 0s to 1h";
-const NAME_HINT: &str = "1 to 64 characters of A-Z a-z 0-9 . _ @ -";
 
 const fn ms(millis: u64) -> Duration {
     Duration::from_millis(millis)
@@ -86,7 +87,7 @@ pub(super) fn foreign_key_hint(key: &str) -> Option<&'static str> {
 }
 
 fn read_node(r: &mut Reader, sources: &Sources) -> Node {
-    let given = r.text("node.name", NAME_HINT, |text| is_name(text).then(|| text.to_owned()));
+    let given = r.string("node.name", NAME_HINT, is_name);
     let name = given.unwrap_or_else(|| sources.machine.host_name.clone());
     if !r.is_set("node.name") && !is_name(&name) {
         r.refuse(
@@ -110,12 +111,11 @@ fn read_node(r: &mut Reader, sources: &Sources) -> Node {
         workers: r.integer("node.workers", 0, 0..=1024),
         worker_queue: r.size("node.worker_queue", 64 * MIB, 64 * KIB..=4 * GIB),
         max_memory: r.is_set("node.max_memory").then_some(max_memory),
-        server_reference: r
-            .text("node.server_reference", REFERENCE_HINT, |text| is_reference(text).then(|| text.to_owned())),
-        zone: r.text("node.zone", ZONE_HINT, |text| is_zone(text).then(|| text.to_owned())).unwrap_or_default(),
+        server_reference: r.string("node.server_reference", REFERENCE_HINT, is_reference),
+        zone: r.string("node.zone", ZONE_HINT, is_zone).unwrap_or_default(),
         drain_rate: r.integer("node.drain_rate", 500, 1..=1_000_000),
-        drain_wait: r.text("node.drain_wait", WAIT_HINT, parse_wait).unwrap_or(secs(5)),
-        drain_on_stop: r.text("node.drain_on_stop", WAIT_HINT, parse_wait).unwrap_or(secs(5)),
+        drain_wait: r.duration("node.drain_wait", secs(5), secs(0)..=secs(3600)),
+        drain_on_stop: r.duration("node.drain_on_stop", secs(5), secs(0)..=secs(3600)),
         reload_on_change: r.boolean("node.reload_on_change", false),
     }
 }
@@ -123,10 +123,6 @@ fn read_node(r: &mut Reader, sources: &Sources) -> Node {
 /// A space would separate two references [5.0 section 4.11].
 fn is_reference(text: &str) -> bool {
     (1..=1024).contains(&text.len()) && !text.chars().any(|c| c.is_whitespace() || c.is_control())
-}
-
-fn parse_wait(text: &str) -> Option<Duration> {
-    parse_duration(text).filter(|it| *it <= secs(3600))
 }
 
 fn default_data_dir(sources: &Sources, name: &str) -> Option<PathBuf> {
@@ -168,23 +164,16 @@ fn read_auth(r: &mut Reader) -> Auth {
     }
 }
 
-const SHARED_STRATEGIES: &str = "round_robin, random, sticky, local, hash_clientid or hash_topic";
-
 fn read_mqtt(r: &mut Reader) -> Mqtt {
-    let deny_action = |text: &str| match text {
-        "ignore" => Some(DenyAction::Ignore),
-        "disconnect" => Some(DenyAction::Disconnect),
-        _ => None,
-    };
-    let strategy = |text: &str| match text {
-        "round_robin" => Some(SharedStrategy::RoundRobin),
-        "random" => Some(SharedStrategy::Random),
-        "sticky" => Some(SharedStrategy::Sticky),
-        "local" => Some(SharedStrategy::Local),
-        "hash_clientid" => Some(SharedStrategy::HashClientId),
-        "hash_topic" => Some(SharedStrategy::HashTopic),
-        _ => None,
-    };
+    let deny_actions = [("ignore", DenyAction::Ignore), ("disconnect", DenyAction::Disconnect)];
+    let strategies = [
+        ("round_robin", SharedStrategy::RoundRobin),
+        ("random", SharedStrategy::Random),
+        ("sticky", SharedStrategy::Sticky),
+        ("local", SharedStrategy::Local),
+        ("hash_clientid", SharedStrategy::HashClientId),
+        ("hash_topic", SharedStrategy::HashTopic),
+    ];
     Mqtt {
         max_packet_size: r.size("mqtt.max_packet_size", 1 << 20, 256..=MAX_PACKET_SIZE),
         max_connect_size: r.size("mqtt.max_connect_size", 256 * 1024, 256..=MAX_PACKET_SIZE),
@@ -213,54 +202,37 @@ fn read_mqtt(r: &mut Reader) -> Mqtt {
         max_delayed: r.integer("mqtt.max_delayed", 100_000, 0..=BILLION),
         max_delayed_bytes: r.size("mqtt.max_delayed_bytes", 64 * MIB, 0..=TIB),
         response_information: r
-            .text("mqtt.response_information", "a text of at most 1024 bytes, without NUL", |text| {
-                (text.len() <= 1024 && !text.contains('\0')).then(|| text.to_owned())
+            .string("mqtt.response_information", "a text of at most 1024 bytes, without NUL", |text| {
+                text.len() <= 1024 && !text.contains('\0')
             })
             .unwrap_or_default(),
-        deny_action: r.text("mqtt.deny_action", "ignore or disconnect", deny_action).unwrap_or(DenyAction::Ignore),
+        deny_action: r.choice("mqtt.deny_action", &deny_actions).unwrap_or(DenyAction::Ignore),
         forward_control_characters: r.boolean("mqtt.forward_control_characters", false),
         shared_subscription: r.boolean("mqtt.shared_subscription", true),
-        shared_strategy: r
-            .text("mqtt.shared_strategy", SHARED_STRATEGIES, strategy)
-            .unwrap_or(SharedStrategy::RoundRobin),
+        shared_strategy: r.choice("mqtt.shared_strategy", &strategies).unwrap_or(SharedStrategy::RoundRobin),
         exclusive_subscription: r.boolean("mqtt.exclusive_subscription", false),
         presence: r.boolean("mqtt.presence", false),
     }
 }
 
 fn read_persistence(r: &mut Reader) -> Persistence {
-    let policy = |text: &str| match text {
-        "drop_oldest" => Some(WhenFull::DropOldest),
-        "drop_newest" => Some(WhenFull::DropNewest),
-        _ => None,
-    };
-    let rank = |text: &str| match text {
-        "lowest" => Some(DefaultPriority::Lowest),
-        "highest" => Some(DefaultPriority::Highest),
-        _ => None,
-    };
-    let backend = |text: &str| match text {
-        "memory" => Some(Backend::Memory),
-        "disk" => Some(Backend::Disk),
-        "redis" => Some(Backend::Redis),
-        "postgres" => Some(Backend::Postgres),
-        "mysql" => Some(Backend::Mysql),
-        _ => None,
-    };
-    let commit = |text: &str| match text {
-        "group" => Some(Commit::Group),
-        "every" => Some(Commit::Every),
-        "none" => Some(Commit::None),
-        _ => None,
-    };
-    let backend =
-        r.text("persistence.backend", "memory, disk, redis, postgres or mysql", backend).unwrap_or(Backend::Memory);
+    let policies = [("drop_oldest", WhenFull::DropOldest), ("drop_newest", WhenFull::DropNewest)];
+    let ranks = [("lowest", DefaultPriority::Lowest), ("highest", DefaultPriority::Highest)];
+    let backends = [
+        ("memory", Backend::Memory),
+        ("disk", Backend::Disk),
+        ("redis", Backend::Redis),
+        ("postgres", Backend::Postgres),
+        ("mysql", Backend::Mysql),
+    ];
+    let commits = [("group", Commit::Group), ("every", Commit::Every), ("none", Commit::None)];
+    let backend = r.choice("persistence.backend", &backends).unwrap_or(Backend::Memory);
     let copies = r.integer("persistence.replicas", 1, 0..=1);
     let copies = if r.is_set("persistence.replicas") { copies } else { u32::from(backend == Backend::Disk) };
     let reserve = r.size("persistence.disk.reserve", 256 * MIB, 0..=TIB) as u64;
     Persistence {
         backend,
-        commit: r.text("persistence.commit", "group, every or none", commit).unwrap_or(Commit::Group),
+        commit: r.choice("persistence.commit", &commits).unwrap_or(Commit::Group),
         copies,
         pending_bytes: r.size("persistence.pending_bytes", 64 * MIB, MIB..=TIB),
         disk: Disk {
@@ -276,13 +248,9 @@ fn read_persistence(r: &mut Reader) -> Persistence {
         queue_depth: r.integer("persistence.queue_depth", 1000, 1..=BILLION),
         queue_bytes: r.size("persistence.queue_bytes", 8 * MIB, KIB..=TIB),
         queue_wait: r.duration("persistence.queue_wait", secs(1), ms(0)..=secs(60)),
-        when_full: r
-            .text("persistence.when_full", "drop_oldest or drop_newest", policy)
-            .unwrap_or(WhenFull::DropOldest),
+        when_full: r.choice("persistence.when_full", &policies).unwrap_or(WhenFull::DropOldest),
         queue_qos0: r.boolean("persistence.queue_qos0", false),
-        default_priority: r
-            .text("persistence.default_priority", "lowest or highest", rank)
-            .unwrap_or(DefaultPriority::Lowest),
+        default_priority: r.choice("persistence.default_priority", &ranks).unwrap_or(DefaultPriority::Lowest),
         max_offline_sessions: r.integer("persistence.max_offline_sessions", 1_000_000, 0..=BILLION),
         max_retained: r.integer("persistence.max_retained", 1_000_000, 0..=BILLION),
         max_retained_bytes: r.size("persistence.max_retained_bytes", GIB, 0..=TIB),
@@ -340,9 +308,7 @@ fn read_cluster(r: &mut Reader) -> Cluster {
     let peer_address = "an IP address that peers can reach and a port, as in 10.0.0.1:7946";
     let reachable = |it: &SocketAddr| it.port() != 0 && !it.ip().is_unspecified();
     Cluster {
-        name: r
-            .text("cluster.name", NAME_HINT, |text| is_name(text).then(|| text.to_owned()))
-            .unwrap_or_else(|| "brokerd".into()),
+        name: r.string("cluster.name", NAME_HINT, is_name).unwrap_or_else(|| "brokerd".into()),
         bind: r.text("cluster.bind", ADDRESS, parse_address).unwrap_or(loopback(7946)),
         advertise: r.text("cluster.advertise", peer_address, |text| parse_address(text).filter(reachable)),
         seeds: r.list("cluster.seeds", seed, seed_address),
@@ -386,15 +352,10 @@ fn read_health(r: &mut Reader) -> Health {
 }
 
 fn read_log(r: &mut Reader) -> Log {
-    let parse = |text: &str| is_log_filter(text).then(|| text.to_owned());
-    let format = |text: &str| match text {
-        "text" => Some(LogFormat::Text),
-        "json" => Some(LogFormat::Json),
-        _ => None,
-    };
+    let formats = [("text", LogFormat::Text), ("json", LogFormat::Json)];
     Log {
-        filter: r.text("log.filter", LOG_FILTERS, parse).unwrap_or_else(|| "info".into()),
-        format: r.text("log.format", "text or json", format).unwrap_or_default(),
+        filter: r.string("log.filter", LOG_FILTERS, is_log_filter).unwrap_or_else(|| "info".into()),
+        format: r.choice("log.format", &formats).unwrap_or_default(),
     }
 }
 

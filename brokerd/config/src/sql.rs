@@ -1,17 +1,15 @@
-//! `[persistence.postgres]` and `[persistence.mysql]`, which have the same keys. Also reads their `password_file`.
+//! `[persistence.postgres]` and `[persistence.mysql]`, which have the same keys.
 
 use std::net::IpAddr;
 use std::time::Duration;
 
 use super::notation::{is_path, parse_secret};
-use super::reader::Reader;
-use super::{BridgeAddress, Persistence, Secret, SqlServer, SqlTls, Target, bridge_address};
+use super::reader::{Reader, SYSTEM_CA};
+use super::{BridgeAddress, SqlServer, SqlTls, Target, bridge_address};
 
 const ADDRESS: &str = "HOST:PORT, or the path of a Unix socket";
 const POSTGRES_ADDRESS: &str = "postgres://HOST/DATABASE, HOST:PORT, or the path of a Unix socket";
-const SYSTEM_CA: &str = "/etc/ssl/certs/ca-certificates.crt";
 const NAME_HINT: &str = "1 to 63 printable ASCII characters";
-const TLS_HINT: &str = "auto, on or off";
 
 /// `section` is `persistence.postgres` or `persistence.mysql`.
 pub(super) fn read(r: &mut Reader, section: &'static str, port: u16) -> SqlServer {
@@ -30,23 +28,17 @@ pub(super) fn read_server(r: &mut Reader, section: &str, port: u16) -> SqlServer
     let key = |name: &str| format!("{section}.{name}");
     let takes_url = section.ends_with(".postgres");
     let is_url = |text: &str| takes_url && bridge_address::is_postgres(text);
-    let address = |text: &str| (is_address(text) || is_url(text)).then(|| text.to_owned());
+    let fits = |text: &str| is_address(text) || is_url(text);
     let allowed = if takes_url { POSTGRES_ADDRESS } else { ADDRESS };
     let is_name = |text: &str| (1..=63).contains(&text.len()) && text.bytes().all(|byte| byte.is_ascii_graphic());
-    let name = |text: &str| is_name(text).then(|| text.to_owned());
-    let tls = |text: &str| match text {
-        "auto" => Some(SqlTls::Auto),
-        "on" => Some(SqlTls::On),
-        "off" => Some(SqlTls::Off),
-        _ => None,
-    };
+    let tls = [("auto", SqlTls::Auto), ("on", SqlTls::On), ("off", SqlTls::Off)];
     let server = SqlServer {
-        address: r.text(&key("address"), allowed, address).unwrap_or_else(|| format!("127.0.0.1:{port}")),
-        database: r.text(&key("database"), NAME_HINT, name).unwrap_or_else(|| "brokerd".into()),
-        user: r.text(&key("user"), NAME_HINT, name).unwrap_or_else(|| "brokerd".into()),
+        address: r.string(&key("address"), allowed, fits).unwrap_or_else(|| format!("127.0.0.1:{port}")),
+        database: r.string(&key("database"), NAME_HINT, is_name).unwrap_or_else(|| "brokerd".into()),
+        user: r.string(&key("user"), NAME_HINT, is_name).unwrap_or_else(|| "brokerd".into()),
         password: r.text(&key("password"), "a text", parse_secret),
         password_file: r.path(&key("password_file")),
-        tls: r.text(&key("tls"), TLS_HINT, tls).unwrap_or(SqlTls::Auto),
+        tls: r.choice(&key("tls"), &tls).unwrap_or(SqlTls::Auto),
         tls_ca: r.path(&key("tls_ca")).unwrap_or_else(|| SYSTEM_CA.into()),
         readers: 3,
         timeout: Duration::from_secs(5),
@@ -91,22 +83,6 @@ fn is_address(text: &str) -> bool {
     let is_host = |host: &str| !host.is_empty() && !host.bytes().any(|byte| b"@/?#".contains(&byte));
     let is_port = |port: &str| port.parse::<u16>().is_ok_and(|port| port != 0);
     text.is_ascii() && text.rsplit_once(':').is_some_and(|(host, port)| is_host(host) && is_port(port))
-}
-
-pub(super) fn check(r: &mut Reader, persistence: &mut Persistence) {
-    let servers = [("persistence.postgres", &mut persistence.postgres), ("persistence.mysql", &mut persistence.mysql)];
-    for (section, server) in servers {
-        let key = format!("{section}.password_file");
-        let Some(path) = &server.password_file else { continue };
-        if r.is_set(&format!("{section}.password")) {
-            r.refuse(&key, format!("{section}.password is set too: remove one of the two"));
-            continue;
-        }
-        match files::read_secret(path, files::Others::Nothing) {
-            Ok(text) => server.password = Some(Secret::new(text)),
-            Err(why) => r.refuse(&key, why),
-        }
-    }
 }
 
 impl SqlServer {

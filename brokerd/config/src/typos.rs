@@ -26,9 +26,7 @@ pub(super) fn hint(entry: &Entry, allowed: &str) -> Option<String> {
     match &entry.value {
         Value::Text(text) if wants_plain && is_plain(text.trim()) => Some("remove the quotes".into()),
         Value::Text(text) => text_hint(text),
-        Value::List(items) => {
-            items.iter().find_map(|item| if let Value::Text(text) = item { text_hint(text) } else { None })
-        }
+        Value::List(items) => items.iter().filter_map(Value::as_text).find_map(text_hint),
         _ => None,
     }
 }

@@ -16,6 +16,10 @@ pub(super) enum Value {
 }
 
 impl Value {
+    pub(super) fn as_text(&self) -> Option<&str> {
+        if let Self::Text(text) = self { Some(text) } else { None }
+    }
+
     pub(super) fn from_toml(value: &DeValue<'_>) -> Self {
         match value {
             DeValue::String(text) => Self::Text(text.to_string()),
@@ -45,21 +49,13 @@ impl fmt::Display for Value {
             Self::Integer(number) => write!(f, "{number}"),
             Self::Boolean(yes) => write!(f, "{yes}"),
             Self::List(items) => {
-                f.write_str("[")?;
-                for (at, item) in items.iter().enumerate() {
-                    let comma = if at == 0 { "" } else { ", " };
-                    write!(f, "{comma}{item}")?;
-                }
-                f.write_str("]")
+                let items: Vec<String> = items.iter().map(Self::to_string).collect();
+                write!(f, "[{}]", items.join(", "))
             }
             Self::EmptyTable => f.write_str("{}"),
             Self::Table(fields) => {
-                f.write_str("{ ")?;
-                for (at, (name, value)) in fields.iter().enumerate() {
-                    let comma = if at == 0 { "" } else { ", " };
-                    write!(f, "{comma}{name} = {value}")?;
-                }
-                f.write_str(" }")
+                let fields: Vec<String> = fields.iter().map(|(name, value)| format!("{name} = {value}")).collect();
+                write!(f, "{{ {} }}", fields.join(", "))
             }
             Self::Other(text) => f.write_str(text),
         }

@@ -8,8 +8,8 @@ use std::time::Duration;
 use ::rules::{NamedTemplate, Syntax};
 
 use self::queries::{redis_command, sql_query};
-use super::external_auth::{SYSTEM_CA, URL_HINT, Url};
-use super::reader::Reader;
+use super::external_auth::{URL_HINT, Url};
+use super::reader::{Reader, SYSTEM_CA};
 use super::{Redis, SqlServer, bridges, redis, sql};
 
 const TEMPLATE_HINT: &str = "a template of at most 16 KiB";

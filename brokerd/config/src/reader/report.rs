@@ -21,6 +21,13 @@ impl Reader {
         self.problems.push(Problem { key: key.to_owned(), value, source, why: why.into() });
     }
 
+    /// Refuses a mandatory key that is not set. An invalid value was already reported.
+    pub(crate) fn require(&mut self, key: &str, allowed: &str) {
+        if !self.is_set(key) {
+            self.refuse(key, format!("is missing: expected {allowed}"));
+        }
+    }
+
     pub(crate) fn warn(&mut self, key: &str, why: &str) {
         let Some(entry) = self.entries.get(key) else { return };
         let (value, source) = (Some(redacted(key, entry)), entry.source.clone());
