@@ -105,14 +105,7 @@ impl ReasonCode {
             0x11 => Self::NoSubscriptionExisted,
             0x18 => Self::ContinueAuthentication,
             0x19 => Self::ReAuthenticate,
-            0x80..=0xA2 => return Some(Self::error_from_byte(byte)),
-            _ => return None,
-        })
-    }
-
-    /// All bytes from 0x80 to 0xA2 are assigned.
-    const fn error_from_byte(byte: u8) -> Self {
-        match byte {
+            0x80 => Self::UnspecifiedError,
             0x81 => Self::MalformedPacket,
             0x82 => Self::ProtocolError,
             0x83 => Self::ImplementationSpecificError,
@@ -147,8 +140,8 @@ impl ReasonCode {
             0xA0 => Self::MaximumConnectTime,
             0xA1 => Self::SubscriptionIdentifiersNotSupported,
             0xA2 => Self::WildcardSubscriptionsNotSupported,
-            _ => Self::UnspecifiedError,
-        }
+            _ => return None,
+        })
     }
 
     /// The reason string for this code.

@@ -1,6 +1,7 @@
 //! The client's side of the protocol, for bridges: encodes CONNECT, SUBSCRIBE and UNSUBSCRIBE, and decodes the packets
 //! of a server. Like the server's side, it never writes half a packet and trusts no byte.
 
+use super::connect::BRIDGE_BIT;
 use super::frame;
 pub use super::frame::frame_of_server;
 use super::property::{Allowed, Section};
@@ -15,8 +16,6 @@ pub const PINGREQ: [u8; 2] = [0xC0, 0];
 /// DISCONNECT without a reason, which means a normal end.
 pub const DISCONNECT: [u8; 2] = [0xE0, 0];
 
-/// In a 3.1.1 CONNECT, this bit of the protocol level identifies a bridge to mosquitto and brokerd.
-const BRIDGE_BIT: u8 = 0x80;
 /// The connect flags of a retained will with QoS 1.
 const RETAINED_WILL: u8 = 0x2C;
 

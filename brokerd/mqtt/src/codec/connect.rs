@@ -98,7 +98,7 @@ fn open_body<'a>(packet: &'a [u8], limits: &Limits) -> Result<(Reader<'a>, bool)
 }
 
 /// The bridges of mosquitto set this bit of a 3.x level (`try_private`, on by default).
-const BRIDGE_BIT: u8 = 0x80;
+pub(super) const BRIDGE_BIT: u8 = 0x80;
 
 /// Reads protocol name and level (3.1.2.1 and 3.1.2.2), and whether the client is a bridge.
 fn read_protocol(reader: &mut Reader<'_>) -> Result<(Version, bool), ConnectError> {

@@ -4,6 +4,7 @@
 //! the reason code. That is legal, but clients derived from mqttbytes wait for the missing byte or fail, and never
 //! learn the reason.
 
+use super::encode::REASON_STRING;
 use super::wire::{put_binary, put_varint, varint_len};
 use crate::topic::MAX_TEXT;
 use crate::{ReasonCode, Version};
@@ -11,7 +12,6 @@ use crate::{ReasonCode, Version};
 const AUTHENTICATION_METHOD: u8 = 21;
 const AUTHENTICATION_DATA: u8 = 22;
 const SERVER_REFERENCE: u8 = 28;
-const REASON_STRING: u8 = 31;
 
 /// An AUTH packet (5.0).
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -59,24 +59,11 @@ pub fn disconnect(
     reason_string: Option<&str>,
     limit: Option<u32>,
 ) -> bool {
-    if version != Version::V5 {
+    if version != Version::V5 || is_too_long("", limit) {
         return false;
     }
-    let is_too_long = |len: usize| limit.is_some_and(|limit| len > limit as usize);
-    let reason_string =
-        reason_string.filter(|text| !text.is_empty() && text.len() <= MAX_TEXT && !is_too_long(disconnect_len(text)));
-    if is_too_long(disconnect_len("")) {
-        return false;
-    }
-    let properties = reason_string.map_or(0, |text| 3 + text.len());
-    out.push(0xE0);
-    put_varint(out, 1 + varint_len(properties) + properties);
-    out.push(if is_server_reason(reason) { reason } else { ReasonCode::UnspecifiedError } as u8);
-    put_varint(out, properties);
-    if let Some(text) = reason_string {
-        out.push(REASON_STRING);
-        put_binary(out, text.as_bytes());
-    }
+    let reason = if is_server_reason(reason) { reason } else { ReasonCode::UnspecifiedError };
+    put_disconnect(out, reason, REASON_STRING, reason_string.filter(|text| fits(text, limit)));
     true
 }
 
@@ -84,29 +71,35 @@ pub fn disconnect(
 /// (3.14.2.2.5), if any. Omits the reference if the packet would exceed the client's Maximum Packet Size
 /// [MQTT-3.14.2-2].
 pub fn redirect(out: &mut Vec<u8>, reason: ReasonCode, reference: Option<&str>, limit: Option<u32>) -> bool {
-    let fits = |text: &&str| !text.is_empty() && text.len() <= MAX_TEXT;
-    let Some(reference) = reference.filter(fits) else {
-        return disconnect(out, Version::V5, reason, None, limit);
-    };
-    // The Server Reference is as long as a reason string with the same text.
-    if limit.is_some_and(|limit| disconnect_len(reference) > limit as usize) {
+    if !reference.is_some_and(|text| fits(text, limit)) {
         return disconnect(out, Version::V5, reason, None, limit);
     }
-    let properties = 3 + reference.len();
+    put_disconnect(out, reason, SERVER_REFERENCE, reference);
+    true
+}
+
+/// Appends DISCONNECT with `text`, if any, as its only property.
+fn put_disconnect(out: &mut Vec<u8>, reason: ReasonCode, property: u8, text: Option<&str>) {
+    let properties = text.map_or(0, |text| 3 + text.len());
     out.push(0xE0);
     put_varint(out, 1 + varint_len(properties) + properties);
     out.push(reason as u8);
     put_varint(out, properties);
-    out.push(SERVER_REFERENCE);
-    put_binary(out, reference.as_bytes());
-    true
+    if let Some(text) = text {
+        out.push(property);
+        put_binary(out, text.as_bytes());
+    }
 }
 
-/// The length of the whole packet. An empty text stands for no reason string.
-const fn disconnect_len(text: &str) -> usize {
+fn fits(text: &str, limit: Option<u32>) -> bool {
+    !text.is_empty() && text.len() <= MAX_TEXT && !is_too_long(text, limit)
+}
+
+/// Whether a DISCONNECT with this text exceeds the limit. An empty text stands for no property.
+fn is_too_long(text: &str, limit: Option<u32>) -> bool {
     let properties = if text.is_empty() { 0 } else { 3 + text.len() };
     let remaining = 1 + varint_len(properties) + properties;
-    1 + varint_len(remaining) + remaining
+    limit.is_some_and(|limit| 1 + varint_len(remaining) + remaining > limit as usize)
 }
 
 /// The codes that a server may send (table 3-10).

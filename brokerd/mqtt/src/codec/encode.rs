@@ -12,7 +12,7 @@ pub const MAX_PACKET_LEN: usize = 5 + MAX_VARINT;
 
 const MESSAGE_EXPIRY: u8 = 2;
 const SUBSCRIPTION_ID: u8 = 11;
-const REASON_STRING: u8 = 31;
+pub(super) const REASON_STRING: u8 = 31;
 const TOPIC_ALIAS: u8 = 35;
 
 /// A PUBLISH to a client. Encoding for 3.x omits the fields that 3.x lacks.

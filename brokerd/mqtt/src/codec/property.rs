@@ -206,7 +206,7 @@ impl<'a> Properties<'a> {
 /// others.
 #[must_use]
 pub fn forwardable(properties: Properties<'_>) -> Cow<'_, [u8]> {
-    select(properties.as_bytes(), is_forwarded)
+    filter_properties(properties.as_bytes(), is_forwarded)
 }
 
 /// Reads the properties of a [`crate::Message`].
@@ -216,7 +216,25 @@ pub fn properties(encoded: &[u8]) -> impl Iterator<Item = Property<'_>> {
 
 /// Returns the encoded properties that `is_wanted` accepts.
 pub fn filter_properties(encoded: &[u8], is_wanted: impl Fn(&Property<'_>) -> bool) -> Cow<'_, [u8]> {
-    select(encoded, is_wanted)
+    let mut section = Section::from_checked(encoded, Allowed::ANY_FROM_CLIENT);
+    let mut kept = Cow::Borrowed(&encoded[..0]);
+    let mut kept_to = 0;
+    loop {
+        let from = encoded.len() - section.reader.rest().len();
+        let Ok(Some(property)) = section.next() else {
+            return kept;
+        };
+        if !is_wanted(&property) {
+            continue;
+        }
+        let to = encoded.len() - section.reader.rest().len();
+        match &mut kept {
+            Cow::Borrowed([]) => kept = Cow::Borrowed(&encoded[from..to]),
+            Cow::Borrowed(run) if kept_to == from => *run = &encoded[from - run.len()..to],
+            _ => kept.to_mut().extend_from_slice(&encoded[from..to]),
+        }
+        kept_to = to;
+    }
 }
 
 /// Appends a user property. Writes nothing if a text exceeds 65,535 bytes.
@@ -236,7 +254,7 @@ pub(crate) fn has_control_character(properties: &[u8]) -> bool {
 
 /// Omits the properties that contain a control character.
 pub(crate) fn without_control_characters(properties: &[u8]) -> Cow<'_, [u8]> {
-    select(properties, is_printable)
+    filter_properties(properties, is_printable)
 }
 
 fn is_printable(property: &Property<'_>) -> bool {
@@ -244,28 +262,6 @@ fn is_printable(property: &Property<'_>) -> bool {
         Property::ContentType(value) | Property::ResponseTopic(value) => !text::has_control_character(value),
         Property::User(name, value) => !text::has_control_character(name) && !text::has_control_character(value),
         _ => true,
-    }
-}
-
-fn select(all: &[u8], is_wanted: impl Fn(&Property<'_>) -> bool) -> Cow<'_, [u8]> {
-    let mut section = Section::from_checked(all, Allowed::ANY_FROM_CLIENT);
-    let mut kept = Cow::Borrowed(&all[..0]);
-    let mut kept_to = 0;
-    loop {
-        let from = all.len() - section.reader.rest().len();
-        let Ok(Some(property)) = section.next() else {
-            return kept;
-        };
-        if !is_wanted(&property) {
-            continue;
-        }
-        let to = all.len() - section.reader.rest().len();
-        match &mut kept {
-            Cow::Borrowed([]) => kept = Cow::Borrowed(&all[from..to]),
-            Cow::Borrowed(run) if kept_to == from => *run = &all[from - run.len()..to],
-            _ => kept.to_mut().extend_from_slice(&all[from..to]),
-        }
-        kept_to = to;
     }
 }
 

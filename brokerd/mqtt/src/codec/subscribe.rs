@@ -82,9 +82,7 @@ impl<'a> Subscribe<'a> {
             Some(Subscription { filter, options })
         })
     }
-}
 
-impl<'a> Subscribe<'a> {
     /// Returns this packet with other filters, which are written to `bytes`. `rename` returns a valid filter, or `None`
     /// to keep the old one.
     pub fn renamed<'b>(&self, rename: impl Fn(&str) -> Option<String>, bytes: &'b mut Vec<u8>) -> Subscribe<'b>

@@ -5,8 +5,9 @@ use std::collections::{BTreeSet, VecDeque};
 
 use super::connection::{Connection, Topic};
 use super::lazy::{Empty, Lazy};
+use super::sending::send_ack;
 use super::{Change, Event, Outputs};
-use crate::codec::{self, Recipient, Violation};
+use crate::codec::{Recipient, Violation};
 use crate::message::SharedMessage;
 use crate::packet::{AckKind, Publish};
 use crate::{PacketId, Qos, ReasonCode, Time, Version};
@@ -219,19 +220,9 @@ impl Inbound {
         self.pending.acks.len()
     }
 
-    pub(super) fn awaiting_release_ids(&self) -> impl Iterator<Item = PacketId> {
-        self.pending.awaiting_release.iter().copied()
-    }
-
     pub(super) fn awaiting_release(&self) -> usize {
         self.pending.awaiting_release.len()
     }
-}
-
-fn send_ack(kind: AckKind, id: PacketId, reason: ReasonCode, to: Recipient, out: &mut Outputs) {
-    codec::ack(&mut out.wire, to, kind, id, reason);
-    out.tally.acks_sent[kind as usize] += 1;
-    out.promises = true;
 }
 
 fn build_message(publish: &Publish<'_>, topic: &Topic, now: Time, out: &mut Outputs) -> SharedMessage {

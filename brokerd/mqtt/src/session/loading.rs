@@ -7,29 +7,18 @@ use std::ops::RangeInclusive;
 use super::entry::Entry;
 use super::outbound::Outbound;
 use super::queue::{Priorities, Queue};
-use super::window::InFlight;
-use super::{CopyId, Delivery, MessageMeta, Outputs, Stage};
+use super::queue_bound::record_removal;
+use super::{CopyId, Delivery, MessageMeta, Outputs};
 use crate::MessageId;
 
 impl Outbound {
     pub(super) fn restore(last_seq: u64, messages: impl IntoIterator<Item = MessageMeta>) -> Self {
         let mut outbound = Self { is_stored: true, last_seq, ..Self::default() };
         let unranked = Priorities::default(); // until the bodies reveal the topics
-        for MessageMeta { seq, qos, size, expires_at, stage } in messages {
-            outbound.last_seq = outbound.last_seq.max(seq);
-            let place = Entry::stub(seq, qos, size, expires_at);
-            match stage {
-                Stage::Queued => outbound.queue.push(place, Queue::rank("", &unranked), &unranked),
-                Stage::Sent(id) => outbound.push_in_flight(InFlight::new(id, false, place)),
-                Stage::Released(id) => outbound.push_in_flight(InFlight::new(id, true, place)),
-            }
+        for message in messages {
+            outbound.append(message, None, &unranked);
         }
         outbound
-    }
-
-    pub(super) fn push_in_flight(&mut self, in_flight: InFlight) {
-        self.last_id = in_flight.id.get(); // approximately the last identifier
-        self.in_flight.push(in_flight);
     }
 
     /// All messages without a PUBREC, those in flight first.
@@ -41,10 +30,6 @@ impl Outbound {
     /// Makes the messages up to `last_seq` expire earlier, because they are older than assumed.
     pub(super) fn age(&mut self, millis: u64, last_seq: u64) {
         self.entries_mut().filter(|place| place.seq <= last_seq).for_each(|place| place.age(millis));
-    }
-
-    pub(super) fn hold_bodies(&mut self) {
-        self.holds_bodies = true;
     }
 
     pub(super) fn missing(&self) -> impl Iterator<Item = u64> {
@@ -80,8 +65,8 @@ impl Outbound {
         late.sort_by_key(|place| place.seq);
         late.retain(|place| {
             let is_news = identity(place).is_none_or(|id| known.insert(id));
-            if !is_news && place.is_stored() {
-                out.changes.push(super::Change::Gone { seq: place.seq });
+            if !is_news {
+                record_removal(place, &mut out.changes);
             }
             is_news
         });
@@ -152,6 +137,7 @@ mod tests {
     use std::sync::Arc;
 
     use super::*;
+    use crate::session::Stage;
     use crate::{Message, Qos, Time};
 
     fn queued(messages: &[(u64, u64, u64)]) -> Outbound {

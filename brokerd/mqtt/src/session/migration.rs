@@ -14,7 +14,7 @@ impl Session {
     /// Prepares a session that is not stored for an export by page. Its messages get sequence numbers and keep their
     /// bodies. The changes that the session then reports must not be stored.
     pub fn number(&mut self) {
-        self.outbound.hold_bodies();
+        self.outbound.holds_bodies = true;
         if !self.is_kept() {
             self.keep(true);
             self.outbound.assign_seqs();
@@ -29,7 +29,7 @@ impl Session {
 
     /// QoS 2 identifiers of the client whose PUBREL has not come.
     pub fn received_ids(&self) -> impl Iterator<Item = PacketId> {
-        self.inbound.awaiting_release_ids()
+        self.inbound.unreleased()
     }
 
     /// Returns messages after sequence number `after`, in order, and whether more follow. A page has at most `most`
@@ -82,7 +82,7 @@ impl Outbound {
         (messages, count < page.len())
     }
 
-    fn append(&mut self, message: MessageMeta, body: Option<Delivery>, priorities: &Priorities) {
+    pub(super) fn append(&mut self, message: MessageMeta, body: Option<Delivery>, priorities: &Priorities) {
         let MessageMeta { seq, qos, size, expires_at, stage } = message;
         self.last_seq = self.last_seq.max(seq);
         let rank = Queue::rank(body.as_ref().map_or("", |body| body.message.topic()), priorities);
@@ -90,11 +90,13 @@ impl Outbound {
             Some(body) => Entry::new(seq, body),
             None => Entry::stub(seq, qos, size, expires_at),
         };
-        match stage {
-            Stage::Queued => self.queue.push(place, rank, priorities),
-            Stage::Sent(id) => self.push_in_flight(InFlight::new(id, false, place)),
-            Stage::Released(id) => self.push_in_flight(InFlight::new(id, true, place)),
-        }
+        let in_flight = match stage {
+            Stage::Queued => return self.queue.push(place, rank, priorities),
+            Stage::Sent(id) => InFlight::new(id, false, place),
+            Stage::Released(id) => InFlight::new(id, true, place),
+        };
+        self.last_id = in_flight.id.get(); // approximately the last identifier
+        self.in_flight.push(in_flight);
     }
 }
 

@@ -9,7 +9,7 @@ use super::journal::Change;
 use super::lazy::Lazy;
 use super::queue::Queue;
 use super::queue_bound::{Bound, QueueLimits, WhenFull, record_removal};
-use super::sending::{send, send_pubrel};
+use super::sending::{send, send_ack};
 use super::window::{InFlight, Window};
 use super::{Outputs, SessionLimits};
 use crate::codec::{Recipient, Violation};
@@ -86,14 +86,6 @@ impl Outbound {
         if std::mem::take(&mut self.holds_bodies) {
             self.queue.rerank(priorities);
         }
-    }
-
-    pub(super) fn in_flight(&self) -> usize {
-        self.in_flight.len()
-    }
-
-    pub(super) fn queued(&self) -> (usize, usize) {
-        (self.queue.len(), self.queue.bytes())
     }
 
     /// The count and size of undelivered messages. Excludes those with a PUBREC, of which only the identifier remains.
@@ -199,15 +191,13 @@ impl Outbound {
             let (mut at, sent) = (0, usize::from(self.sent));
             self.in_flight.retain(|one| {
                 let is_taken = one.entry.qos == Qos::AtLeastOnce && !one.is_released && takes(&one.entry);
-                let mine = one.entry.body.as_ref().filter(|_| is_taken).cloned();
-                self.sent -= u16::from(mine.is_some() && at < sent);
+                self.sent -= u16::from(is_taken && at < sent);
                 at += 1;
-                if mine.is_some() {
+                if is_taken {
                     record_removal(&one.entry, &mut out.changes);
+                    reclaimed.extend(one.entry.body.as_ref().map(|delivery| delivery.message.clone()));
                 }
-                let stays = mine.is_none();
-                reclaimed.extend(mine.map(|delivery| delivery.message));
-                stays
+                !is_taken
             });
         }
         if !self.queue.iter().any(is_its) {
@@ -312,7 +302,7 @@ impl Outbound {
                 if one.entry.is_stored() && !was_released {
                     out.changes.push(Change::Released { seq: one.entry.seq, id });
                 }
-                send_pubrel(id, ReasonCode::Success, to, out);
+                send_ack(AckKind::PubRel, id, ReasonCode::Success, to, out);
             }
             (AckKind::PubComp, Some((at, _, true))) => self.finish(at, out),
             (_, Some(_)) => {
@@ -323,7 +313,7 @@ impl Outbound {
             (_, None) => {
                 out.tally.acks_missed[kind as usize] += 1;
                 if kind == AckKind::PubRec && !reason.is_error() {
-                    send_pubrel(id, ReasonCode::PacketIdentifierNotFound, to, out);
+                    send_ack(AckKind::PubRel, id, ReasonCode::PacketIdentifierNotFound, to, out);
                 }
             }
         }
@@ -368,7 +358,7 @@ const fn distance(from: u16, to: u16) -> u16 {
 /// Returns false if the message no longer fits the client's limits.
 fn resend(in_flight: &InFlight, connection: &mut Connection, now: Time, out: &mut Outputs) -> bool {
     if in_flight.is_released {
-        send_pubrel(in_flight.id, ReasonCode::Success, connection.recipient(), out);
+        send_ack(AckKind::PubRel, in_flight.id, ReasonCode::Success, connection.recipient(), out);
         return true;
     }
     let body = in_flight.entry.body.as_ref();

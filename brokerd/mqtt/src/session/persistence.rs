@@ -94,16 +94,12 @@ impl Session {
         now: Time,
     ) -> Self {
         Self {
-            tag: 0,
-            client_id,
-            version: kept.version,
             expiry: kept.expiry,
-            connection: None,
-            detached_at: kept.detached_at.unwrap_or(now),
             will: kept.will.map(Box::new),
             subscriptions: Subscriptions::restore(kept.subscriptions, kept.first_serial, kept.serials),
             inbound: Inbound::restore(received),
             outbound: Outbound::restore(kept.last_seq, messages),
+            ..Self::new(client_id, kept.version, 0, kept.detached_at.unwrap_or(now))
         }
     }
 
@@ -127,7 +123,7 @@ impl Session {
 
     /// Like [`Self::missing`], for sequence numbers above `after`. Does not read the queue before them.
     pub fn missing_after(&mut self, after: u64) -> Option<u64> {
-        self.outbound.hold_bodies();
+        self.outbound.holds_bodies = true;
         self.outbound.missing_after(after)
     }
 

@@ -1,4 +1,4 @@
-//! Writes PUBLISH and PUBREL for one client.
+//! Writes PUBLISH and acknowledgements for one client.
 
 use super::aliases::TopicForm;
 use super::connection::Connection;
@@ -12,9 +12,9 @@ use crate::{PacketId, Qos, ReasonCode, Time, Version};
 /// GB.
 const LARGE_PAYLOAD_SIZE: usize = 64 * 1024;
 
-pub(super) fn send_pubrel(id: PacketId, reason: ReasonCode, to: Recipient, out: &mut Outputs) {
-    codec::ack(&mut out.wire, to, AckKind::PubRel, id, reason);
-    out.tally.acks_sent[AckKind::PubRel as usize] += 1;
+pub(super) fn send_ack(kind: AckKind, id: PacketId, reason: ReasonCode, to: Recipient, out: &mut Outputs) {
+    codec::ack(&mut out.wire, to, kind, id, reason);
+    out.tally.acks_sent[kind as usize] += 1;
     out.promises = true;
 }
 

@@ -102,7 +102,7 @@ impl Session {
     /// number in the store, its packet identifier if it is in flight, and its body unless only the store has it.
     pub fn waiting(&self, skip: usize) -> impl Iterator<Item = (u64, Option<PacketId>, Option<&Delivery>)> {
         let in_flight = self.outbound.in_flight.iter().map(|one| (Some(one.id), &one.entry)).skip(skip);
-        let queued = self.outbound.queue.iter().skip(skip.saturating_sub(self.outbound.in_flight()));
+        let queued = self.outbound.queue.iter().skip(skip.saturating_sub(self.outbound.in_flight.len()));
         in_flight.chain(queued.map(|place| (None, place))).map(|(id, place)| (place.seq, id, place.body.as_ref()))
     }
 
@@ -114,7 +114,7 @@ impl Session {
     /// Metrics for the management API: (in flight, awaiting PUBREL, queued messages, queued bytes).
     #[must_use]
     pub fn depths(&self) -> (usize, usize, usize, usize) {
-        let (queued, bytes) = self.outbound.queued();
-        (self.outbound.in_flight(), self.inbound.awaiting_release(), queued, bytes)
+        let queue = &self.outbound.queue;
+        (self.outbound.in_flight.len(), self.inbound.awaiting_release(), queue.len(), queue.bytes())
     }
 }

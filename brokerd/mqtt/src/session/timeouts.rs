@@ -25,8 +25,7 @@ impl Session {
         if let Some(connection) = &self.connection {
             return [connection.keep_alive_deadline(), connection.auth_deadline()].into_iter().flatten().min();
         }
-        let will_at = self.will.as_ref().map(|will| self.detached_at.after_secs(u64::from(will.delay)));
-        [will_at, self.expires_at()].into_iter().flatten().min()
+        [self.will_due_at(), self.expires_at()].into_iter().flatten().min()
     }
 
     /// Returns the action that is due at `now`.
@@ -43,12 +42,12 @@ impl Session {
         if self.is_over(now) {
             return Due::Expired;
         }
-        let will_is_due =
-            self.will.as_ref().is_some_and(|will| self.detached_at.after_secs(u64::from(will.delay)) <= now);
-        match will_is_due.then(|| self.take_will(now)).flatten() {
-            Some(message) => Due::Will(message),
-            None => Due::Nothing,
-        }
+        let will_is_due = self.will_due_at().is_some_and(|at| at <= now);
+        will_is_due.then(|| self.take_will(now)).flatten().map_or(Due::Nothing, Due::Will)
+    }
+
+    fn will_due_at(&self) -> Option<Time> {
+        self.will.as_ref().map(|will| self.detached_at.after_secs(u64::from(will.delay)))
     }
 
     /// Whether the session has expired.
