@@ -49,10 +49,6 @@ pub(crate) fn parse<'a>(text: &Text<'a>, budget: &mut Budget) -> Result<Value<'a
 }
 
 /// The value is missing if the text is not JSON.
-pub(crate) fn try_parse<'a>(text: &Text<'a>, budget: &mut Budget) -> Result<Value<'a>> {
-    or_missing(parse(text, budget))
-}
-
 pub(crate) fn or_missing(read: Result<Value<'_>, ParseError>) -> Result<Value<'_>> {
     match read {
         Err(ParseError::Malformed(_)) => Ok(Value::Missing),

@@ -54,6 +54,12 @@ pub struct Output {
     pub expires_in: Option<u32>,
 }
 
+impl Output {
+    const fn new(rule: usize, destination: Destination, message: Message) -> Self {
+        Self { rule, destination, message, expires_in: None }
+    }
+}
+
 /// The result of one run of a rule.
 #[derive(Default)]
 pub(crate) struct RunResult {
@@ -95,12 +101,11 @@ impl Rule {
         };
         let actions = definition.actions.iter().zip(1..).map(parse).collect::<Result<_, _>>()?;
         if let Some(topic) = &definition.on_error {
-            let is_plain = !topic.contains("${") && !mqtt::topic::is_delayed(topic);
             check_topic(topic, topic, &Limits::default())
                 .map_err(|why| CompileError::new("on_error", why.to_string()))?;
-            is_plain
-                .then_some(())
-                .ok_or_else(|| CompileError::new("on_error", "is delayed or has a placeholder: write a fixed topic"))?;
+            if topic.contains("${") || mqtt::topic::is_delayed(topic) {
+                return Err(CompileError::new("on_error", "is delayed or has a placeholder: write a fixed topic"));
+            }
         }
         let rule = Self { definition, query, actions };
         if rule.rejects() && rule.has_events() {
@@ -217,12 +222,7 @@ impl Rule {
             message = Message::new(topic, &[], message.payload());
         }
         message.qos = input.qos();
-        Some(Output {
-            rule: place,
-            destination: Destination::Subscribers { is_direct: true },
-            message,
-            expires_in: None,
-        })
+        Some(Output::new(place, Destination::Subscribers { is_direct: true }, message))
     }
 }
 
@@ -271,21 +271,11 @@ fn perform(
             let expires_in = if let Input::Message(original) = input { original.expires_in } else { None };
             Ok(Output { rule, destination: Destination::Bridge(name.clone()), message, expires_in })
         }
-        Action::Unavailable => Ok(Output {
-            rule,
-            destination: Destination::Nowhere,
-            message: Message::new(TOPIC_PREFIX, &[], &[]),
-            expires_in: None,
-        }),
+        Action::Unavailable => Ok(Output::new(rule, Destination::Nowhere, Message::new(TOPIC_PREFIX, &[], &[]))),
         Action::Console | Action::Reject => {
             let mut row = Vec::new();
             json::write_object(scope.row, &mut row, budget)?;
-            Ok(Output {
-                rule,
-                destination: Destination::Console,
-                message: Message::new("", &[], &row),
-                expires_in: None,
-            })
+            Ok(Output::new(rule, Destination::Console, Message::new("", &[], &row)))
         }
     }
 }

@@ -5,6 +5,7 @@ use std::rc::Rc;
 
 use crate::budget::Budget;
 use crate::error::{Failure, Result};
+use crate::json;
 use crate::number::Exact;
 
 /// The nesting limit for arrays and objects. Comparing, writing and dropping a value recurse this deep.
@@ -214,7 +215,8 @@ pub(crate) fn put<'a>(
 
 /// The entries of an object, or of JSON text with one. Other values have none.
 pub(crate) fn entries_of<'a>(value: &Value<'a>, budget: &mut Budget) -> Result<Vec<Entry<'a>>> {
-    let value = if let Value::Text(text) = value { crate::json::try_parse(text, budget)? } else { value.clone() };
+    let value =
+        if let Value::Text(text) = value { json::or_missing(json::parse(text, budget))? } else { value.clone() };
     let entries = value.as_object().unwrap_or_default();
     budget.visit(entries.len() * 4)?;
     Ok(entries.to_vec())

@@ -17,9 +17,13 @@ const fn column<R>(
     Column { name, about, kind, read }
 }
 
-/// 0 means that the time is unknown.
-const fn optional_time(at: u64) -> Value<'static> {
-    if at > 0 { Value::Time(at) } else { Value::Absent("-") }
+/// 0 means that there is no such time. Tables then show `absent`.
+const fn time_or(at: u64, absent: &'static str) -> Value<'static> {
+    if at > 0 { Value::Time(at) } else { Value::Absent(absent) }
+}
+
+fn optional_text(text: &str) -> Value<'_> {
+    if text.is_empty() { Value::Absent("-") } else { text.into() }
 }
 
 /// `clients list`
@@ -84,8 +88,8 @@ pub static SESSIONS: List<Client> = List {
         column("clientid", Text, "Client id", |row, _| (&row.client_id).into()),
         column("node", Text, "Node of the client", |_, node| node.into()),
         column("connected", Flag, "Whether the client is connected", |row, _| row.connected.into()),
-        column("created_at", Time, "Start of the session", |row, _| optional_time(row.created_at)),
-        column("disconnected_at", Time, "End of the last connection", |row, _| optional_time(row.disconnected_at)),
+        column("created_at", Time, "Start of the session", |row, _| time_or(row.created_at, "-")),
+        column("disconnected_at", Time, "End of the last connection", |row, _| time_or(row.disconnected_at, "-")),
         column("expires_in", Number, "Seconds until it expires if nobody connects", |row, _| match row.expires_in {
             Some(seconds) => Value::Seconds(seconds),
             None if row.session_expiry_interval == u32::MAX => Value::Absent("never"),
@@ -239,7 +243,7 @@ pub static BRIDGES: List<Bridge> = List {
                 state => state.into(),
             }
         }),
-        column("since", Time, "Start of this state", |row, _| optional_time(row.since)),
+        column("since", Time, "Start of this state", |row, _| time_or(row.since, "-")),
         column("waiting", Number, "Messages that the other side has not acknowledged", |row, _| row.waiting.into()),
         column("sent", Number, "Messages sent to the other side since the start", |row, _| row.sent.into()),
         column("received", Number, "Messages fetched from the other broker since the start", |row, _| {
@@ -315,10 +319,7 @@ pub static BANS: List<BanOfTenant> = List {
     columns: &[
         column("kind", Text, "`ip`, `user` or `client`", |row, _| (&ban(row).kind).into()),
         column("who", Text, "Address or network, user name, or client id", |row, _| (&ban(row).who).into()),
-        column("until", Time, "End of the ban", |row, _| match ban(row).until {
-            0 => Value::Absent("for good"),
-            until => Value::Time(until),
-        }),
+        column("until", Time, "End of the ban", |row, _| time_or(ban(row).until, "for good")),
         column("reason", Text, "Reason for the ban", |row, _| (&ban(row).reason).into()),
         column("at", Time, "Time of the last change", |row, _| Value::Time(ban(row).at)),
         column("tenant", Text, "Tenant of the banned clients; empty for all tenants", |row, _| (&row.tenant).into()),
@@ -348,10 +349,7 @@ pub static CERTIFICATES: List<Certificate> = List {
             }
         }),
         column("file", Text, "File of the certificate", |row, _| (&row.file).into()),
-        column("trouble", Text, "Reason why clients refuse it, or will soon", |row, _| match &*row.trouble {
-            "" => Value::Absent("-"),
-            trouble => trouble.into(),
-        }),
+        column("trouble", Text, "Reason why clients refuse it, or will soon", |row, _| optional_text(&row.trouble)),
     ],
     shown: &["listener", "node", "expires", "file", "trouble"],
     narrow: &["listener", "expires", "trouble"],
@@ -400,15 +398,9 @@ pub static AUDIT: List<AuditRow> = List {
         column("by", Text, "`brokerctl`, `api` or `page`", |row, _| (&row.by).into()),
         column("action", Text, "Command or HTTP request", |row, _| (&row.action).into()),
         column("subject", Text, "Changed object; =NAME also finds bulk changes", |row, _| (&row.subject).into()),
-        column("detail", Text, "File or groups of a change of users", |row, _| match row.detail.as_str() {
-            "" => Value::Absent("-"),
-            detail => detail.into(),
-        }),
+        column("detail", Text, "File or groups of a change of users", |row, _| optional_text(&row.detail)),
         column("done", Flag, "Whether the change succeeded", |row, _| row.failure.is_empty().into()),
-        column("failure", Text, "Reason of the failure", |row, _| match row.failure.as_str() {
-            "" => Value::Absent("-"),
-            why => why.into(),
-        }),
+        column("failure", Text, "Reason of the failure", |row, _| optional_text(&row.failure)),
         column("status", Number, "HTTP status code", |row, _| match row.status {
             0 => Value::Absent("-"),
             status => status.into(),
@@ -430,10 +422,7 @@ pub static ADMINS: List<Administrator> = List {
         column("role", Text, "Role of the administrator", |row, _| (&row.role).into()),
         column("enabled", Flag, "Whether the token or password is valid", |row, _| (!row.is_disabled).into()),
         column("made", Time, "Time of creation", |row, _| Value::Time(row.made)),
-        column("ends", Time, "Expiry date of the token", |row, _| match row.ends {
-            0 => Value::Absent("never"),
-            at => Value::Time(at),
-        }),
+        column("ends", Time, "Expiry date of the token", |row, _| time_or(row.ends, "never")),
         column("label", Text, "Description", |row, _| (&row.label).into()),
         column("by", Text, "`token`, or `password` for a login to the dashboard", |row, _| {
             if row.has_password { "password" } else { "token" }.into()

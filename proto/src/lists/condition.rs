@@ -70,10 +70,8 @@ fn glob_matches(text: &str, pattern: &str) -> bool {
     };
     let (middle, end) = rest.rsplit_once('*').unwrap_or(("", rest));
     for part in middle.split('*') {
-        match text.find(part) {
-            Some(at) => text = &text[at + part.len()..],
-            None => return false,
-        }
+        let Some((_, after)) = text.split_once(part) else { return false };
+        text = after;
     }
     text.ends_with(end)
 }
