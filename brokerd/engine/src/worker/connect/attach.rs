@@ -138,7 +138,7 @@ async fn claim_with_retry(
 ) -> Result<(ClaimOutcome, Option<ConnectPermit>), &'static str> {
     let is_persistent = (!negotiated.clean_start && !negotiated.is_assigned) || negotiated.session_expiry > 0;
     let is_alone = |shared: &Shared| !shared.settings.has_replicas && shared.cluster.is_alone();
-    if !is_persistent || is_alone(&shard.borrow().shared()) {
+    if !is_persistent || is_alone(shard.borrow().shared()) {
         return Ok((claim_session(shard, negotiated, identity, false).await, None));
     }
     let began = Instant::now();

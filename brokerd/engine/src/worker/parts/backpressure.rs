@@ -83,7 +83,7 @@ struct Backlog {
 
 #[derive(Default)]
 pub(crate) struct Backpressure {
-    node_backlogs: u16,
+    worker: u16,
     all: Arc<NodeBacklogs>,
     backlogs: HashMap<u32, Backlog>,
     checks: Timers,
@@ -100,8 +100,8 @@ pub(crate) struct Backpressure {
 }
 
 impl Backpressure {
-    pub(crate) fn new(node_backlogs: u16, all: Arc<NodeBacklogs>) -> Self {
-        Self { node_backlogs, all, ..Self::default() }
+    pub(crate) fn new(worker: u16, all: Arc<NodeBacklogs>) -> Self {
+        Self { worker, all, ..Self::default() }
     }
 
     /// Whether no session of this worker has a backlog or refuses messages.
@@ -167,7 +167,7 @@ impl Backpressure {
         wait: u64,
         now: Time,
     ) -> Option<FlowChange> {
-        let key = (self.node_backlogs, session.slot);
+        let key = (self.worker, session.slot);
         match self.backlogs.get(&session.slot) {
             None if queue.reaches_quarters(2, limits) && wait > 0 => {
                 let (check_at, goal) = (now.after_millis(wait), queue.delivery_goal(limits));
@@ -228,7 +228,7 @@ impl Backpressure {
     }
 
     fn release_publishers(&self, slot: u32) -> WaitingPublishers {
-        let waiting = self.all.sessions.lock().remove(&(self.node_backlogs, slot));
+        let waiting = self.all.sessions.lock().remove(&(self.worker, slot));
         waiting.inspect(|_| _ = self.all.count.fetch_sub(1, Ordering::Relaxed)).unwrap_or_default()
     }
 

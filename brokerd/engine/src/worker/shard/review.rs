@@ -55,7 +55,7 @@ impl Shard {
     /// Returns the numbers of ended subscriptions and dropped messages. External sources answer later, and may end more.
     pub(super) fn begin_review(&mut self, slot: u32) -> (u64, u64) {
         if let Some(entry) = self.sessions.at_mut(slot) {
-            entry.record_connection(&self.authorizer.policy());
+            entry.record_connection(self.authorizer.policy());
         }
         let findings = self.apply_permissions(slot, None);
         if !findings.are_final() {
@@ -108,7 +108,7 @@ impl Shard {
             conn.access.get_or_insert_default().is_in_review = true;
             return self.query_for_client(slot, questions, QueryPurpose::Review);
         }
-        let client = entry.credentials(&self.authorizer.policy());
+        let client = entry.credentials(self.authorizer.policy());
         self.query_sources(client, questions, QueryPurpose::OfflineReview(session, epoch, decisions));
     }
 
