@@ -12,7 +12,7 @@ use brokerd_engine::listener::Service;
 use bytes::Bytes;
 use http_body_util::{BodyExt, Empty, Limited};
 use hyper::body::Incoming;
-use hyper::header::{HOST, HeaderName, HeaderValue};
+use hyper::header::{HOST, HeaderValue};
 use hyper::server::conn::{http1, http2};
 use hyper::service::service_fn;
 use hyper::{HeaderMap, Method, Request, StatusCode, Version};
@@ -172,7 +172,23 @@ async fn read(body: Incoming) -> Result<Bytes, ApiError> {
 
 /// The address of the caller. Behind a proxy, only the last forwarded address is reliable, because the proxy added it.
 pub(super) fn client_ip(from: SocketAddr, headers: &HeaderMap, is_behind_proxy: bool) -> std::net::IpAddr {
-    let forwarded = headers.get(HeaderName::from_static("x-forwarded-for")).filter(|_| is_behind_proxy);
+    // HAProxy adds a line of its own, and other proxies extend the caller's line.
+    let forwarded = headers.get_all("x-forwarded-for").iter().next_back().filter(|_| is_behind_proxy);
     let last = forwarded.and_then(|value| value.to_str().ok()).and_then(|value| value.rsplit(',').next());
     last.and_then(|address| address.trim().parse().ok()).unwrap_or_else(|| from.ip()).to_canonical()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn caller_cannot_forge_its_forwarded_address() {
+        let (proxy, mut headers) = (SocketAddr::from(([127, 0, 0, 1], 1)), HeaderMap::new());
+        headers.append("x-forwarded-for", HeaderValue::from_static("127.0.0.2, 127.0.0.3"));
+        assert_eq!(client_ip(proxy, &headers, true).to_string(), "127.0.0.3");
+        headers.append("x-forwarded-for", HeaderValue::from_static("127.0.0.4"));
+        assert_eq!(client_ip(proxy, &headers, true).to_string(), "127.0.0.4");
+        assert_eq!(client_ip(proxy, &headers, false), proxy.ip());
+    }
 }
