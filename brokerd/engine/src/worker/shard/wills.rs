@@ -134,7 +134,7 @@ impl Shard {
     pub(super) fn decide_will(&mut self, client_id: &str, is_due: bool) {
         let Some(will) = self.wills.take_undecided(client_id) else { return };
         if is_due {
-            self.send_will(DueWill { is_stored: false, ..will });
+            self.send_will(will);
         } else {
             self.withdraw_will(&will.client_id, will.epoch);
         }
