@@ -43,6 +43,16 @@ async fn fleet_gets_secrets_as_csv() {
 }
 
 #[tokio::test]
+async fn limited_list_says_that_there_are_more() {
+    let node = node().await;
+    assert_eq!(add(&node, "ann\nbob\n").await.code, 0);
+    for (limit, has_more) in [("1", true), ("2", false)] {
+        let listed = node.ctl().table(&["users", "list", "--limit", limit]).await;
+        assert_eq!(listed.stderr.contains("there are more"), has_more, "{listed:?}");
+    }
+}
+
+#[tokio::test]
 async fn bad_line_adds_nobody() {
     let node = node().await;
     let long = "x".repeat(2000);

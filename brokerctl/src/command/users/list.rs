@@ -164,7 +164,7 @@ impl List {
         let most = session.global.limit.filter(|limit| *limit > 0).unwrap_or(u64::MAX);
         let is_json = session.global.output == Format::Json;
         let columns = ["NAME", "GROUPS", "CREDENTIALS", "STATE", "LABEL"];
-        let (mut shown, mut after) = (0, String::new());
+        let (mut shown, mut after, mut is_cut) = (0, String::new(), false);
         loop {
             let is_first_page = after.is_empty();
             let page = self.page(&mut api, after).await?;
@@ -174,7 +174,8 @@ impl List {
             let mut table = table::Writer::new(session.out, &columns, layout);
             let mut lines = Vec::new();
             for one in &page.rows {
-                if shown == most {
+                is_cut = shown == most;
+                if is_cut {
                     break;
                 }
                 if is_json {
@@ -199,7 +200,7 @@ impl List {
             (false, 0) => writeln!(session.err, "no users: `brokerctl users add NAME` adds one")?,
             _ => {}
         }
-        if !after.is_empty() {
+        if is_cut || !after.is_empty() {
             writeln!(session.err, "there are more: --limit 0 lists all")?;
         }
         Ok(())

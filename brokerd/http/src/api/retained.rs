@@ -53,7 +53,8 @@ fn missing(topic: &str) -> ApiError {
 }
 
 pub(super) async fn remove_all(node: &Node, _: &Call) -> Result<Answer, ApiError> {
-    node.command_here(Question::RetainerClean(ListQuestion::default())).await?;
+    let reply = node.command_here(Question::RetainerClean(ListQuestion::default())).await?;
+    reply.iter().try_for_each(check_stored)?;
     Ok(answer::no_content())
 }
 
@@ -68,6 +69,15 @@ pub(super) async fn remove(node: &Node, call: &Call) -> Result<Answer, ApiError>
     }
     let question = ListQuestion { only: Some(topic.to_owned()), ..ListQuestion::default() };
     let answers = node.command(Question::RetainerClean(question), node.here())?.all().await?;
-    let removed = answers.iter().any(|(_, said)| matches!(said, Reply::Cleaned(cleaned) if cleaned.messages > 0));
+    answers.iter().try_for_each(|(_, reply)| check_stored(reply))?;
+    let removed = answers.iter().any(|(_, reply)| matches!(reply, Reply::Cleaned(cleaned) if cleaned.messages > 0));
     if removed { Ok(answer::no_content()) } else { Err(missing(topic)) }
+}
+
+/// A message returns at the next start if the store has not recorded its deletion.
+fn check_stored(reply: &Reply) -> Result<(), ApiError> {
+    match reply {
+        Reply::Cleaned(cleaned) if !cleaned.error.is_empty() => Err(ApiError::internal(&cleaned.error)),
+        _ => Ok(()),
+    }
 }

@@ -118,6 +118,8 @@ pub(super) async fn update(node: &Node, call: &Call) -> Result<Answer, ApiError>
     if password.is_none() && enable.is_none() && groups.is_none() {
         return Err(ApiError::bad("nothing was done: the body needs `password`, `enable` or `groups`"));
     }
+    // This refuses a wrong request before anything has changed.
+    let hash = hash_password(password, is_superuser).await?;
     if let Some(groups) = groups {
         let about = IdentityAbout { groups, ..former.about.clone().unwrap_or_default() };
         let edit = |order: &mut IdentityOrder| (order.about, order.seen) = (Some(about), former.edited.clone());
@@ -127,8 +129,8 @@ pub(super) async fn update(node: &Node, call: &Call) -> Result<Answer, ApiError>
         let what = if enable { What::Enable } else { What::Disable };
         check_result(execute(node, what, &former.name, |_| {}).await?)?;
     }
-    if password.is_some() {
-        set_password(node, &former, hash_password(password, is_superuser).await?).await?;
+    if !hash.is_empty() {
+        set_password(node, &former, hash).await?;
     }
     Ok(answer::ok(&user(&find(node, &former.name).await?)))
 }

@@ -23,6 +23,7 @@ test "$(call POST "$users" '{"user_id":"pump-7","password":"first"}')" = 201
 test "$(call POST "$users" '{"user_id":"pump-7","password":"first"}')" = 409
 test "$(call PUT "$users/pump-7" '{"password":"second","is_superuser":false}')" = 200
 test "$(call POST "$users" '{"user_id":"root","password":"x","is_superuser":true}')" = 400
+test "$(call PUT "$users/pump-7" '{"enable":false,"is_superuser":true}')" = 400
 test "$(call DELETE "$users/pump-8" '')" = 404
 
 rules=/built_in_database/rules/users
