@@ -1,11 +1,7 @@
 //! Writes a checked archive into a store. A session exists only once its record is written, which happens last. If the
 //! store refuses a part, the import is rolled back. Never replaces a session with a higher epoch.
 
-use std::fs::File;
-use std::io::BufReader;
 use std::path::Path;
-
-use mqtt::message::SharedMessage;
 
 use super::check::Checked;
 use super::frame::{Frame, Stage};
@@ -98,7 +94,7 @@ const fn lost_changes(stats: &Stats) -> (u64, u64) {
 
 impl Importer<'_> {
     async fn import_all(&mut self, path: &Path, checked: &Checked) -> Result<(), ArchiveError> {
-        let mut records = Records::new(BufReader::new(File::open(path)?));
+        let mut records = Records::open(path)?;
         let (mut session, mut retained, mut delayed_before) = (0, 0, 0);
         while let Some(frame) = records.next()? {
             match frame {
@@ -168,8 +164,8 @@ impl Importer<'_> {
     fn enqueue(&mut self, seq: u64, stage: Stage, is_shared: bool, entry: Option<Entry>) {
         let Some(OpenSession { sid, epoch, .. }) = self.open else { return };
         if let Some(mut entry) = entry {
-            if let Some((message, size)) = inline_message(&entry).filter(|_| is_shared) {
-                entry.body = Body::Shared(message.id, size);
+            if is_shared && let Body::Inline(message) = entry.body.clone() {
+                entry.body = Body::Shared(message.id, u32::try_from(message.heap_size()).unwrap_or(u32::MAX));
                 self.push(Op::PutMessage(message.id, message));
             }
             self.push(Op::Enqueue { sid, epoch, seq, entry });
@@ -234,12 +230,6 @@ impl Importer<'_> {
             }
         }
     }
-}
-
-fn inline_message(entry: &Entry) -> Option<(SharedMessage, u32)> {
-    let Body::Inline(message) = &entry.body else { return None };
-    let size = u32::try_from(message.heap_size()).unwrap_or(u32::MAX);
-    Some((message.clone(), size))
 }
 
 async fn commit(store: &Store, ops: Vec<Op>) -> Result<crate::op::Outcome, StoreError> {

@@ -1,8 +1,6 @@
 //! Checks a whole archive before any of it is applied. Never changes anything.
 
-use std::fs::File;
 use std::hash::Hash;
-use std::io::BufReader;
 use std::path::Path;
 
 use foldhash::fast::RandomState;
@@ -55,7 +53,7 @@ impl<K: Hash + Eq, R: Ord> NewestByName<K, R> {
 /// # Errors
 /// Names the fault and its position.
 pub fn check(path: &Path) -> Result<Checked, ArchiveError> {
-    let mut records = Records::new(BufReader::new(File::open(path)?));
+    let mut records = Records::open(path)?;
     let mut checked = Checked::default();
     let mut clients: NewestByName<Box<str>, u64> = NewestByName(HashMap::default());
     let mut topics: NewestByName<Box<str>, Stamp> = NewestByName(HashMap::default());
@@ -69,36 +67,31 @@ pub fn check(path: &Path) -> Result<Checked, ArchiveError> {
             Frame::Delayed(delayed) => delayed.id.sequence,
             _ => 0,
         });
-        let of = match frame {
+        match frame {
             Frame::Session { epoch, record, .. } => {
-                let number = found.sessions;
-                checked.stale_sessions.extend(clients.add(record.client_id, epoch, number));
+                checked.stale_sessions.extend(clients.add(record.client_id, epoch, found.sessions));
                 taken.clear();
-                Contents { sessions: 1, ..Contents::default() }
+                found.sessions += 1;
             }
             Frame::Entry { stage, .. } => {
-                let id = match stage {
-                    Stage::Queued => None,
-                    Stage::Sent(id) | Stage::Released(id) => Some(id.get()),
-                };
-                if id.is_some_and(|id| !taken.insert(id)) {
+                if let Stage::Sent(id) | Stage::Released(id) = stage
+                    && !taken.insert(id.get())
+                {
                     return Err(records.damaged("two deliveries of a session have the same packet id"));
                 }
-                Contents { messages: 1, ..Contents::default() }
+                found.messages += 1;
             }
             Frame::Retained(retained) => {
-                let number = found.retained;
-                checked.stale_retained.extend(topics.add(retained.topic, retained.stamp, number));
-                Contents { retained: 1, ..Contents::default() }
+                checked.stale_retained.extend(topics.add(retained.topic, retained.stamp, found.retained));
+                found.retained += 1;
             }
             Frame::Delayed(one) => {
                 checked.stale_delayed.extend(delayed.add(one.id, (), found.delayed));
-                Contents { delayed: 1, ..Contents::default() }
+                found.delayed += 1;
             }
-            Frame::Identity { .. } => Contents { identities: 1, ..Contents::default() },
-            Frame::Head(_) | Frame::End(_) => continue,
-        };
-        found = found.plus(of);
+            Frame::Identity { .. } => found.identities += 1,
+            Frame::Head(_) | Frame::End(_) => {}
+        }
     }
     checked.contents = Contents {
         sessions: found.sessions - checked.stale_sessions.len() as u64,

@@ -95,11 +95,11 @@ pub async fn export(store: &Store, wanted: &PartRequest, cursor: &[u8]) -> Resul
     let mut export = Export { store, out, contents, session: None, prefetched, reads, is_unsettled: false };
     let (mut place, mut mark) = (Position::Delayed(None), Vec::new());
     if cursor.is_empty() {
-        let seen = store.arrival_pos();
+        let seen = store.arrivals.position();
         mark = encode_watermark(seen);
         store.flush().await?; // so that it contains all acknowledged changes
         if !wanted.since.is_empty() {
-            match decode_watermark(&wanted.since).filter(|since| store.arrivals_since(*since, 0).is_some()) {
+            match decode_watermark(&wanted.since).filter(|since| store.arrivals.since(*since, 0).is_some()) {
                 Some(since) if since == seen => return Ok(ExportChunk { mark, ..ExportChunk::default() }),
                 Some(since) => place = Position::Session(Next::Arrival(since.count, seen.count)),
                 None => export.is_unsettled = true,
@@ -149,15 +149,15 @@ impl Export<'_> {
                 let Some(head) = self.prefetched.pop_front() else { return Ok(Position::Session(next)) };
                 let then = Next::After(Some(head.sid));
                 // The source node has the session until it has arrived here.
-                if self.store.is_incoming(head.sid) {
+                if self.store.arrivals.is_incoming(head.sid) {
                     return Ok(Position::Session(then));
                 }
                 (head, then)
             }
             Next::Arrival(at, end) if at >= end => return Ok(Position::End),
             Next::Arrival(at, end) => {
-                let here = ArrivalPos { count: at, ..self.store.arrival_pos() };
-                let Some((sids, _)) = self.store.arrivals_since(here, 1) else {
+                let here = ArrivalPos { count: at, ..self.store.arrivals.position() };
+                let Some((sids, _)) = self.store.arrivals.since(here, 1) else {
                     self.is_unsettled = true; // too many arrived, and the first are forgotten
                     return Ok(Position::Session(Next::After(None)));
                 };

@@ -168,10 +168,6 @@ impl Frame {
             _ => Err(DecodeError::Malformed),
         }
     }
-
-    pub(super) fn checksum_matches(covered: &[u8], checksum: [u8; CHECKSUM_LEN]) -> bool {
-        xxh3_64(covered).to_be_bytes() == checksum
-    }
 }
 
 fn decode_session_frame(mut reader: Reader<'_>) -> Result<Frame, DecodeError> {

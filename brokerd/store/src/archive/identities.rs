@@ -1,7 +1,5 @@
 //! The built-in user database in an archive. This crate copies the rows without decoding them.
 
-use std::fs::File;
-use std::io::BufReader;
 use std::path::Path;
 
 use super::export::{PartRequest, write_header};
@@ -34,7 +32,7 @@ pub fn export_identities(wanted: &PartRequest, count: Option<u64>, rows: Vec<Ide
 /// # Errors
 /// The file cannot be read.
 pub fn identities(path: &Path) -> Result<impl Iterator<Item = Result<Identity, ArchiveError>>, ArchiveError> {
-    let mut records = Records::new(BufReader::new(File::open(path)?));
+    let mut records = Records::open(path)?;
     Ok(std::iter::from_fn(move || {
         loop {
             match records.next() {

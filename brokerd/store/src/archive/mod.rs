@@ -36,18 +36,6 @@ pub struct Contents {
     pub identities: u64,
 }
 
-impl Contents {
-    const fn plus(self, other: Self) -> Self {
-        Self {
-            sessions: self.sessions.saturating_add(other.sessions),
-            messages: self.messages.saturating_add(other.messages),
-            retained: self.retained.saturating_add(other.retained),
-            delayed: self.delayed.saturating_add(other.delayed),
-            identities: self.identities.saturating_add(other.identities),
-        }
-    }
-}
-
 /// The first record of a part. An archive consists of several parts, one after the other.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Head {

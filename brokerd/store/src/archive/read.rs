@@ -1,7 +1,11 @@
 //! Reads the parts of an archive, record by record. Refuses records with a wrong checksum, and archives that lack their
 //! end record.
 
-use std::io::{BufRead, Read};
+use std::fs::File;
+use std::io::{BufRead, BufReader, Read};
+use std::path::Path;
+
+use xxhash_rust::xxh3::xxh3_64;
 
 use super::frame::{CHECKSUM_LEN, Frame, MAGIC, PREFIX_LEN};
 use super::{ArchiveError, Contents, Head, VERSION};
@@ -9,8 +13,8 @@ use super::{ArchiveError, Contents, Head, VERSION};
 /// No record reaches this size.
 const MAX_RECORD_SIZE: u64 = 1 << 30;
 
-pub(super) struct Records<R> {
-    source: R,
+pub(super) struct Records {
+    source: BufReader<File>,
     offset: u64,
     /// The head of the current part; `None` between two parts.
     head: Option<Head>,
@@ -25,20 +29,19 @@ pub(super) struct Records<R> {
     buffer: Vec<u8>,
 }
 
-impl<R: BufRead> Records<R> {
-    pub(super) fn new(source: R) -> Self {
-        let (seen, last_seq) = (Contents::default(), None);
-        Self {
-            source,
+impl Records {
+    pub(super) fn open(path: &Path) -> Result<Self, ArchiveError> {
+        Ok(Self {
+            source: BufReader::new(File::open(path)?),
             offset: 0,
             head: None,
             parts_read: 0,
             parts: 0,
             has_v2_part: false,
-            seen,
-            last_seq,
+            seen: Contents::default(),
+            last_seq: None,
             buffer: Vec::new(),
-        }
+        })
     }
 
     pub(super) fn next(&mut self) -> Result<Option<Frame>, ArchiveError> {
@@ -119,7 +122,7 @@ impl<R: BufRead> Records<R> {
         let rest = self.read_exact(length + CHECKSUM_LEN as u64)?;
         let (content, checksum) = rest.split_at(rest.len() - CHECKSUM_LEN);
         let covered = [&prefix, content].concat();
-        if !Frame::checksum_matches(&covered, checksum.try_into().unwrap_or_default()) {
+        if checksum != xxh3_64(&covered).to_be_bytes() {
             return Err(ArchiveError::Damaged { at: offset, what: "a checksum is wrong" });
         }
         Frame::decode(kind, content).map_err(|error| ArchiveError::Record(offset, error))
@@ -150,10 +153,10 @@ impl<R: BufRead> Records<R> {
     }
 
     /// Reads up to `most` bytes. Allocates memory only for bytes that exist, whatever length the archive claims.
-    fn read_up_to(&mut self, most: u64) -> Result<&[u8], ArchiveError> {
+    fn read_up_to(&mut self, most: u64) -> Result<(), ArchiveError> {
         self.buffer.clear();
         (&mut self.source).take(most).read_to_end(&mut self.buffer)?;
         self.offset += self.buffer.len() as u64;
-        Ok(&self.buffer)
+        Ok(())
     }
 }

@@ -1,7 +1,5 @@
 //! Reads the sessions that an import has skipped, so that the caller can merge them with the newer ones.
 
-use std::fs::File;
-use std::io::BufReader;
 use std::path::Path;
 
 use super::ArchiveError;
@@ -24,7 +22,7 @@ pub enum SkippedPart {
 }
 
 pub struct Skipped {
-    records: Records<BufReader<File>>,
+    records: Records,
     /// The indexes of the skipped sessions in the archive, ascending.
     pub(super) indexes: Vec<u64>,
     sessions_read: u64,
@@ -33,8 +31,7 @@ pub struct Skipped {
 
 impl Skipped {
     pub(super) fn open(path: &Path) -> Result<Self, ArchiveError> {
-        let records = Records::new(BufReader::new(File::open(path)?));
-        Ok(Self { records, indexes: Vec::new(), sessions_read: 0, is_in_skipped: false })
+        Ok(Self { records: Records::open(path)?, indexes: Vec::new(), sessions_read: 0, is_in_skipped: false })
     }
 
     /// The page is empty at the end. Blocks.

@@ -20,7 +20,7 @@ pub(crate) struct ArrivalPos {
 }
 
 #[derive(Debug)]
-pub(super) struct Arrivals {
+pub(crate) struct Arrivals {
     process: u64,
     state: Mutex<State>,
 }
@@ -52,17 +52,18 @@ impl Arrivals {
         Coming { arrivals: self.clone(), sid }
     }
 
-    pub(super) fn is_incoming(&self, sid: Sid) -> bool {
+    pub(crate) fn is_incoming(&self, sid: Sid) -> bool {
         self.state.lock().incoming.contains(&sid)
     }
 
-    pub(super) fn position(&self) -> ArrivalPos {
+    /// The position up to which all arrivals are complete.
+    pub(crate) fn position(&self) -> ArrivalPos {
         let state = self.state.lock();
         ArrivalPos { process: self.process, count: state.evicted + state.arrived.len() as u64 }
     }
 
     /// Returns the first arrivals after a position, and the new position. `None` if the position is no longer known.
-    pub(super) fn since(&self, seen: ArrivalPos, limit: usize) -> Option<(Vec<Sid>, ArrivalPos)> {
+    pub(crate) fn since(&self, seen: ArrivalPos, limit: usize) -> Option<(Vec<Sid>, ArrivalPos)> {
         let state = self.state.lock();
         let behind = usize::try_from(seen.count.checked_sub(state.evicted)?).ok()?;
         if seen.process != self.process || behind > state.arrived.len() {

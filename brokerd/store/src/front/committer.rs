@@ -122,7 +122,28 @@ impl Committer {
             match item.work {
                 Work::Batch(batch) => group.push(batch),
                 Work::Claim(claim, answer) => claims.push(claim, answer),
-                work => self.handle_request(work).await,
+                Work::ClaimMany(many, answer) => {
+                    let result = self.call(|| self.backend.claim_many(&many)).await;
+                    self.reply(result, answer);
+                }
+                Work::Fence(node, answer) => {
+                    let result = self.call(|| self.backend.fence(&node)).await;
+                    self.reply(result, answer);
+                }
+                Work::Refill { rows, is_last, answer } => {
+                    #[expect(deprecated)]
+                    let result = self.call(|| self.backend.refill(&rows, is_last)).await;
+                    let _ = answer.send(result); // the caller may have gone
+                }
+                Work::Expire(now, limit, answer) => {
+                    let result = self.call(|| self.backend.expire(now, limit)).await;
+                    self.reply(result, answer);
+                }
+                Work::Flush(answer) => {
+                    let is_durable = self.settings.commit != Commit::None;
+                    let result = self.call(|| self.backend.apply(&[&[]], is_durable)).await;
+                    self.reply(result.map(drop), answer);
+                }
             }
         }
         self.claim(claims).await;
@@ -141,65 +162,24 @@ impl Committer {
             }
         };
         for (result, answer) in results.into_iter().zip(claims.answers) {
-            self.update_state(result.as_ref().err());
-            let _ = answer.send(result); // the caller may have gone
+            self.reply(result, answer);
         }
     }
 
-    async fn handle_request(&mut self, work: Work) {
-        // Callers may have gone, so failures to answer are ignored.
-        match work {
-            Work::Batch(batch) => self.commit(vec![batch]).await,
-            Work::Claim(claim, answer) => {
-                let mut claims = Claims::default();
-                claims.push(claim, answer);
-                self.claim(claims).await;
-            }
-            Work::ClaimMany(claims, answer) => {
-                let result = match &self.fatal {
-                    Some(dead) => Err(dead.clone()),
-                    None => catch_panic(self.backend.claim_many(&claims)).await.flatten(),
-                };
-                self.update_state(result.as_ref().err());
-                let _ = answer.send(result);
-            }
-            Work::Fence(node, answer) => {
-                let result = match &self.fatal {
-                    Some(dead) => Err(dead.clone()),
-                    None => catch_panic(self.backend.fence(&node)).await.flatten(),
-                };
-                self.update_state(result.as_ref().err());
-                let _ = answer.send(result);
-            }
-            Work::Refill { rows, is_last, answer } => {
-                #[expect(deprecated)]
-                let result = match &self.fatal {
-                    Some(dead) => Err(dead.clone()),
-                    None => catch_panic(self.backend.refill(&rows, is_last)).await.flatten(),
-                };
-                let _ = answer.send(result);
-            }
-            Work::Expire(now, limit, answer) => {
-                let result = match &self.fatal {
-                    Some(dead) => Err(dead.clone()),
-                    None => catch_panic(self.backend.expire(now, limit)).await.flatten(),
-                };
-                self.update_state(result.as_ref().err());
-                let _ = answer.send(result);
-            }
-
-            Work::Flush(answer) => {
-                let result = match &self.fatal {
-                    Some(dead) => Err(dead.clone()),
-                    None => {
-                        let is_durable = self.settings.commit != Commit::None;
-                        catch_panic(self.backend.apply(&[&[]], is_durable)).await.flatten().map(|_| ())
-                    }
-                };
-                self.update_state(result.as_ref().err());
-                let _ = answer.send(result);
-            }
+    /// Calls the backend, unless it has failed permanently.
+    async fn call<T, F>(&self, call: impl FnOnce() -> F) -> Result<T, StoreError>
+    where
+        F: Future<Output = Result<T, StoreError>>,
+    {
+        match &self.fatal {
+            Some(dead) => Err(dead.clone()),
+            None => catch_panic(call()).await.flatten(),
         }
+    }
+
+    fn reply<T>(&mut self, result: Result<T, StoreError>, answer: ReplyTx<T>) {
+        self.update_state(result.as_ref().err());
+        let _ = answer.send(result); // the caller may have gone
     }
 
     async fn commit(&mut self, group: Vec<Batch>) {

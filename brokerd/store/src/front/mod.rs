@@ -27,7 +27,7 @@ pub(crate) use arrivals::ArrivalPos;
 use arrivals::Arrivals;
 pub use arrivals::Coming;
 use committer::Committer;
-use queue::{Item, Queue, Work};
+use queue::{Item, Queue, ReplyTx, Work};
 use reads::Reads;
 use watchdog::Watchdog;
 
@@ -92,7 +92,7 @@ pub struct Store {
     reads: Reads,
     commit: Commit,
     committer: Option<std::thread::JoinHandle<()>>,
-    arrivals: Arc<Arrivals>,
+    pub(crate) arrivals: Arc<Arrivals>,
     /// Present if the backend may block the committer.
     _watchdog: Option<Watchdog>,
 }
@@ -140,7 +140,7 @@ impl Store {
         runtime: &tokio::runtime::Handle,
     ) -> Self {
         runtime.spawn(Committer::new(queue.clone(), backend.clone(), settings).run());
-        let reads = Reads::on_runtime(runtime.clone());
+        let reads = Reads::Runtime(runtime.clone());
         let (commit, arrivals) = (settings.commit, Arc::default());
         Self { queue, backend, reads, commit, committer: None, arrivals, _watchdog: None }
     }
@@ -244,9 +244,7 @@ impl Store {
     /// # Errors
     /// `Fenced` with the epoch to exceed, or a failure of the store.
     pub async fn claim(&self, claim: Claim) -> Result<Claimed, StoreError> {
-        let (answer, answered) = tokio::sync::oneshot::channel();
-        self.enqueue_request(Work::Claim(claim, answer))?;
-        answered.await.unwrap_or_else(|_| Err(closed()))
+        self.request(|answer| Work::Claim(claim, answer)).await
     }
 
     /// Begins new sessions for different clients, after all earlier submissions. Returns their ids in the same order.
@@ -260,9 +258,7 @@ impl Store {
         if clean.collect::<HashSet<_>>().len() < claims.len() {
             return Err(StoreError::Refused("the claims must be clean, and for different clients".into()));
         }
-        let (answer, answered) = tokio::sync::oneshot::channel();
-        self.enqueue_request(Work::ClaimMany(claims, answer))?;
-        answered.await.unwrap_or_else(|_| Err(closed()))
+        self.request(|answer| Work::ClaimMany(claims, answer)).await
     }
 
     /// Fences off pending changes of this node's earlier process: see [`Backend::fence`].
@@ -270,9 +266,7 @@ impl Store {
     /// # Errors
     /// The store failed.
     pub async fn fence(&self, node: &str) -> Result<(), StoreError> {
-        let (answer, answered) = tokio::sync::oneshot::channel();
-        self.enqueue_request(Work::Fence(node.into(), answer))?;
-        answered.await.unwrap_or_else(|_| Err(closed()))
+        self.request(|answer| Work::Fence(node.into(), answer)).await
     }
 
     /// Submits changes as soon as the queue has capacity, and waits for their result.
@@ -295,9 +289,7 @@ impl Store {
     /// # Errors
     /// The store failed.
     pub async fn expire(&self, now: UnixMillis, limit: usize) -> Result<Expired, StoreError> {
-        let (answer, answered) = tokio::sync::oneshot::channel();
-        self.enqueue_request(Work::Expire(now, limit, answer))?;
-        answered.await.unwrap_or_else(|_| Err(closed()))
+        self.request(|answer| Work::Expire(now, limit, answer)).await
     }
 
     /// Restores the rows of a replica into an empty store. The store can be used after the call with `is_last`.
@@ -306,9 +298,7 @@ impl Store {
     /// The store failed, its backend has no replicas, or the rows are unreadable.
     #[deprecated(note = "read the replica with `Held::sessions` and `Held::fetch`, then use `claim` and `write`")]
     pub async fn refill(&self, rows: bytes::Bytes, is_last: bool) -> Result<(), StoreError> {
-        let (answer, answered) = tokio::sync::oneshot::channel();
-        self.enqueue_request(Work::Refill { rows, is_last, answer })?;
-        answered.await.unwrap_or_else(|_| Err(closed()))
+        self.request(|answer| Work::Refill { rows, is_last, answer }).await
     }
 
     /// Registers a session that is moving here from the store of another node. That node keeps the session until the
@@ -318,27 +308,17 @@ impl Store {
         self.arrivals.begin(sid)
     }
 
-    pub(crate) fn is_incoming(&self, sid: Sid) -> bool {
-        self.arrivals.is_incoming(sid)
-    }
-
-    /// The position up to which all arrivals are complete.
-    pub(crate) fn arrival_pos(&self) -> ArrivalPos {
-        self.arrivals.position()
-    }
-
-    /// Returns the first arrivals after a position, and the new position. `None` if the position is no longer known.
-    pub(crate) fn arrivals_since(&self, seen: ArrivalPos, limit: usize) -> Option<(Vec<Sid>, ArrivalPos)> {
-        self.arrivals.since(seen, limit)
-    }
-
     /// Returns when all earlier submissions are durable or have failed.
     ///
     /// # Errors
     /// The store failed.
     pub async fn flush(&self) -> Result<(), StoreError> {
+        self.request(Work::Flush).await
+    }
+
+    async fn request<T>(&self, work: impl FnOnce(ReplyTx<T>) -> Work) -> Result<T, StoreError> {
         let (answer, answered) = tokio::sync::oneshot::channel();
-        self.enqueue_request(Work::Flush(answer))?;
+        self.enqueue_request(work(answer))?;
         answered.await.unwrap_or_else(|_| Err(closed()))
     }
 

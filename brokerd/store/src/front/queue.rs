@@ -73,6 +73,7 @@ struct Pending {
     on_taken: Vec<OnTaken>,
 }
 
+#[derive(Default)]
 pub(super) struct Queue {
     pending: Mutex<Pending>,
     /// A lock-free flag for frequent checks: whether the queue has reached half of its limits.
@@ -96,17 +97,7 @@ impl std::fmt::Debug for Queue {
 
 impl Queue {
     pub(super) fn new(settings: Settings) -> Self {
-        Self {
-            pending: Mutex::default(),
-            is_half_full: AtomicBool::new(false),
-            state: Mutex::default(),
-            busy_since: Mutex::default(),
-            retry_error: Mutex::default(),
-            on_late: Mutex::default(),
-            settings,
-            wake: Notify::new(),
-            counters: Counters::default(),
-        }
+        Self { settings, ..Self::default() }
     }
 
     pub(super) fn push_batch(&self, batch: Batch, delay: Duration) -> Result<(), Batch> {

@@ -2,14 +2,13 @@
 
 use std::future::Future;
 use std::pin::Pin;
-use std::sync::Arc;
 
 use mqtt::MessageId;
 use tokio::sync::{mpsc, oneshot};
 
 use super::unwind::catch_panic;
 use super::{Store, closed};
-use crate::backend::{Backend, Delayed, Page, Retained, SessionHead, Stored};
+use crate::backend::{Delayed, Page, Retained, SessionHead, Stored};
 use crate::error::StoreError;
 use crate::record::Sid;
 
@@ -40,10 +39,6 @@ impl Reads {
         Ok(Self::Thread(Some(sender), Some(thread)))
     }
 
-    pub(super) const fn on_runtime(runtime: tokio::runtime::Handle) -> Self {
-        Self::Runtime(runtime)
-    }
-
     pub(super) fn close(&mut self) {
         if let Self::Thread(sender, thread) = self {
             sender.take();
@@ -72,40 +67,40 @@ impl Reads {
 
 /// Reads return committed data, without changes that are still queued.
 impl Store {
-    /// See [`Backend::fetch`].
+    /// See [`crate::Backend::fetch`].
     pub async fn fetch(&self, sid: Sid, after: u64, max_n: usize, max_bytes: usize) -> Result<Vec<Stored>, StoreError> {
-        let backend = self.reader();
+        let backend = self.backend.clone();
         self.reads.run(async move { backend.fetch(sid, after, max_n, max_bytes).await }).await
     }
 
-    /// See [`Backend::scan_sessions`].
+    /// See [`crate::Backend::scan_sessions`].
     pub async fn scan_sessions(
         &self,
         after: Option<Sid>,
         limit: usize,
         with_queues: bool,
     ) -> Result<Page<SessionHead, Sid>, StoreError> {
-        let backend = self.reader();
+        let backend = self.backend.clone();
         self.reads.run(async move { backend.scan_sessions(after, limit, with_queues).await }).await
     }
 
-    /// See [`Backend::scan_retained`].
+    /// See [`crate::Backend::scan_retained`].
     pub async fn scan_retained(
         &self,
         after: Option<Box<str>>,
         limit: usize,
     ) -> Result<Page<Retained, Box<str>>, StoreError> {
-        let backend = self.reader();
+        let backend = self.backend.clone();
         self.reads.run(async move { backend.scan_retained(after.as_deref(), limit).await }).await
     }
 
-    /// See [`Backend::scan_delayed`].
+    /// See [`crate::Backend::scan_delayed`].
     pub async fn scan_delayed(
         &self,
         after: Option<MessageId>,
         limit: usize,
     ) -> Result<Page<Delayed, MessageId>, StoreError> {
-        let backend = self.reader();
+        let backend = self.backend.clone();
         self.reads.run(async move { backend.scan_delayed(after, limit).await }).await
     }
 
@@ -114,17 +109,13 @@ impl Store {
     /// # Errors
     /// The store failed.
     pub async fn notes(&self) -> Result<Vec<crate::note::Note>, StoreError> {
-        let backend = self.reader();
+        let backend = self.backend.clone();
         self.reads.run(async move { backend.notes().await }).await
     }
 
-    /// See [`Backend::unsafe_settings`].
+    /// See [`crate::Backend::unsafe_settings`].
     pub async fn unsafe_settings(&self) -> Result<Vec<String>, StoreError> {
-        let backend = self.reader();
+        let backend = self.backend.clone();
         self.reads.run(async move { backend.unsafe_settings().await }).await
-    }
-
-    fn reader(&self) -> Arc<dyn Backend> {
-        self.backend.clone()
     }
 }
