@@ -20,6 +20,13 @@ pub struct Stamp {
     pub node: u64,
 }
 
+impl Stamp {
+    /// Bytes that sort in the order of stamps.
+    pub(crate) fn to_be_bytes(self) -> [u8; 16] {
+        (u128::from(self.hlc) << 64 | u128::from(self.node)).to_be_bytes()
+    }
+}
+
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SessionRecord {
     pub client_id: Box<str>,

@@ -13,7 +13,7 @@ use super::{Embedded, read};
 use crate::error::StoreError;
 use crate::format;
 use crate::op::{Body, Entry, Op, Outcome, cancels_receipt};
-use crate::record::{SessionRecord, Sid, Stamp};
+use crate::record::{Sid, Stamp};
 
 /// Up to this size, a range is removed without reading which entries exist.
 const SHORT_RANGE: u64 = 64;
@@ -86,13 +86,13 @@ impl<E: Engine> Commit<'_, E> {
     fn apply_op(&mut self, op: &Op) -> Result<(), StoreError> {
         match op {
             Op::PutMessage(id, message) => self.put_message(*id, message),
-            Op::Enqueue { sid, seq, entry, .. } => self.enqueue(*sid, *seq, entry)?,
+            Op::Enqueue { sid, seq, entry, .. } => self.enqueue(*sid, *seq, entry),
             Op::Sent { sid, seq, packet_id, .. } => self.mark_sent(*sid, *seq, *packet_id, false),
             Op::Released { sid, seq, packet_id, .. } => {
-                self.remove_entry(*sid, *seq)?;
+                self.remove_entry(*sid, *seq);
                 self.mark_sent(*sid, *seq, *packet_id, true);
             }
-            Op::Ack { sid, seq, .. } => self.acknowledge(*sid, *seq)?,
+            Op::Ack { sid, seq, .. } => self.acknowledge(*sid, *seq),
             Op::AckRange { sid, first, last, .. } => self.acknowledge_range(*sid, *first, *last)?,
             Op::Received { sid, packet_id, .. } => {
                 self.put_in_flight(*sid, &keys::received(*sid, packet_id.get()), &[]);
@@ -102,57 +102,55 @@ impl<E: Engine> Commit<'_, E> {
             }
             Op::SaveSession { sid, epoch, record } => {
                 self.raise_epoch(*sid, *epoch);
-                self.save_session(*sid, record);
+                self.put(Table::Sessions, &keys::tagged(SESSION, *sid), |out| format::encode_session(record, out));
             }
-            Op::DropSession { sid, .. } => self.drop_session(*sid)?,
+            Op::DropSession { sid, .. } => drop_session(self.engine, &mut self.batch, self.index, *sid)?,
             Op::PutRetained { topic, stamp, message, expires_at } => {
-                if self.is_newest(topic, *stamp)? {
-                    self.scratch.clear();
-                    format::encode_retained(*stamp, message.as_deref(), *expires_at, &mut self.scratch);
-                    self.engine.put(&mut self.batch, Table::Retained, topic.as_bytes(), &self.scratch);
+                if self.is_newest(topic, *stamp) {
+                    self.put(Table::Retained, topic.as_bytes(), |out| {
+                        format::encode_retained(*stamp, message.as_deref(), *expires_at, out)
+                    });
                     self.retained.insert(topic.clone(), Some(*stamp));
                 }
             }
             Op::DropRetained { topic, stamp } => {
-                if self.is_newest(topic, *stamp)? {
+                if self.is_newest(topic, *stamp) {
                     self.engine.remove(&mut self.batch, Table::Retained, topic.as_bytes());
                     self.retained.insert(topic.clone(), None);
                 }
             }
             Op::PutDelayed(delayed) => {
-                self.scratch.clear();
-                format::encode_delayed(delayed, &mut self.scratch);
-                self.engine.put(&mut self.batch, Table::Delayed, &format::encode_id(delayed.id), &self.scratch);
+                self.put(Table::Delayed, &format::encode_id(delayed.id), |out| format::encode_delayed(delayed, out));
             }
             Op::DropDelayed(id) => self.engine.remove(&mut self.batch, Table::Delayed, &format::encode_id(*id)),
             Op::PutNote(note) => {
-                self.scratch.clear();
-                format::encode_note(note, &mut self.scratch);
-                self.engine.put(&mut self.batch, Table::Sessions, &format::encode_note_key(note.key()), &self.scratch);
+                self.put(Table::Sessions, &format::encode_note_key(note.key()), |out| format::encode_note(note, out));
             }
             Op::DropNote(key) => self.engine.remove(&mut self.batch, Table::Sessions, &format::encode_note_key(*key)),
         }
         Ok(())
     }
 
+    fn put(&mut self, table: Table, key: &[u8], encode: impl FnOnce(&mut Vec<u8>)) {
+        self.scratch.clear();
+        encode(&mut self.scratch);
+        self.engine.put(&mut self.batch, table, key, &self.scratch);
+    }
+
     fn put_message(&mut self, id: MessageId, message: &SharedMessage) {
         if self.index.references.contains_key(&id) {
             return; // an existing reference proves that the message is stored
         }
-        self.scratch.clear();
-        format::encode_message(message, &mut self.scratch);
-        self.engine.put(&mut self.batch, Table::Bodies, &format::encode_id(id), &self.scratch);
+        self.put(Table::Bodies, &format::encode_id(id), |out| format::encode_message(message, out));
         self.maybe_unused.push(id);
     }
 
-    fn enqueue(&mut self, sid: Sid, seq: u64, entry: &Entry) -> Result<(), StoreError> {
+    fn enqueue(&mut self, sid: Sid, seq: u64, entry: &Entry) {
         let key = keys::row(sid, seq);
-        if self.is_repeated(sid, seq, &key)? {
-            return Ok(());
+        if self.is_repeated(sid, seq, &key) {
+            return;
         }
-        self.scratch.clear();
-        format::encode_entry(entry, &mut self.scratch);
-        self.engine.put(&mut self.batch, Table::Queue, &key, &self.scratch);
+        self.put(Table::Queue, &key, |out| format::encode_entry(entry, out));
         self.enqueued.push((sid, seq));
         if let Body::Shared(id, _) = entry.body {
             if self.index.is_counted(&key) {
@@ -160,22 +158,20 @@ impl<E: Engine> Commit<'_, E> {
             }
             self.new_refs.insert((sid, seq), id);
         }
-        Ok(())
     }
 
-    fn is_repeated(&mut self, sid: Sid, seq: u64, key: &[u8; 16]) -> Result<bool, StoreError> {
-        let Some(owner) = self.index.owners.get_mut(&sid) else { return Ok(false) };
+    fn is_repeated(&mut self, sid: Sid, seq: u64, key: &[u8; 16]) -> bool {
+        let Some(owner) = self.index.owners.get_mut(&sid) else { return false };
         owner.is_unused = false;
         if seq > owner.last_seq {
             owner.last_seq = seq;
-            return Ok(false);
+            return false;
         }
-        Ok(self.enqueued.contains(&(sid, seq)) || self.read(Table::Queue, key).is_some())
+        self.enqueued.contains(&(sid, seq)) || self.read(Table::Queue, key).is_some()
     }
 
     fn mark_sent(&mut self, sid: Sid, seq: u64, packet_id: PacketId, is_released: bool) {
-        let [high, low] = packet_id.get().to_be_bytes();
-        self.put_in_flight(sid, &keys::sent(sid, seq), &[high, low, u8::from(is_released)]);
+        self.put_in_flight(sid, &keys::sent(sid, seq), &format::encode_sent(packet_id, is_released));
     }
 
     fn put_in_flight(&mut self, sid: Sid, key: &[u8], value: &[u8]) {
@@ -185,15 +181,15 @@ impl<E: Engine> Commit<'_, E> {
         self.engine.put(&mut self.batch, Table::Flight, key, value);
     }
 
-    fn acknowledge(&mut self, sid: Sid, seq: u64) -> Result<(), StoreError> {
-        self.remove_entry(sid, seq)?;
+    fn acknowledge(&mut self, sid: Sid, seq: u64) {
+        self.remove_entry(sid, seq);
         self.engine.remove(&mut self.batch, Table::Flight, &keys::sent(sid, seq));
-        Ok(())
     }
 
     fn acknowledge_range(&mut self, sid: Sid, first: u64, last: u64) -> Result<(), StoreError> {
         if last.saturating_sub(first) < SHORT_RANGE {
-            return (first..=last).try_for_each(|seq| self.acknowledge(sid, seq));
+            (first..=last).for_each(|seq| self.acknowledge(sid, seq));
+            return Ok(());
         }
         let mut there: Vec<u64> = Vec::new();
         let (from, to) = (keys::row(sid, first), keys::row(sid, last));
@@ -204,39 +200,39 @@ impl<E: Engine> Commit<'_, E> {
         ignore_damage(scanned)?;
         let fresh = self.enqueued.iter().filter(|(of, seq)| *of == sid && (first..=last).contains(seq));
         there.extend(fresh.map(|(_, seq)| *seq));
-        there.into_iter().try_for_each(|seq| self.acknowledge(sid, seq))
+        there.into_iter().for_each(|seq| self.acknowledge(sid, seq));
+        Ok(())
     }
 
-    fn remove_entry(&mut self, sid: Sid, seq: u64) -> Result<(), StoreError> {
+    fn remove_entry(&mut self, sid: Sid, seq: u64) {
         let key = keys::row(sid, seq);
-        if let Some(id) = self.take_reference(sid, seq, &key)?
+        if let Some(id) = self.take_reference(sid, seq, &key)
             && self.index.release(sid, id)
         {
             self.maybe_unused.push(id);
         }
         self.engine.remove(&mut self.batch, Table::Queue, &key);
-        Ok(())
     }
 
     /// The shared message that an entry refers to. Returns it at most once per entry and commit.
-    fn take_reference(&mut self, sid: Sid, seq: u64, key: &[u8; 16]) -> Result<Option<MessageId>, StoreError> {
+    fn take_reference(&mut self, sid: Sid, seq: u64, key: &[u8; 16]) -> Option<MessageId> {
         let is_plain = !self.index.session_refs.contains_key(&sid) || !self.index.is_counted(key);
         if is_plain {
             self.new_refs.remove(&(sid, seq));
-            return Ok(None);
+            return None;
         }
         if let Some(id) = self.new_refs.remove(&(sid, seq)) {
             self.released.insert((sid, seq));
-            return Ok(Some(id));
+            return Some(id);
         }
         if self.released.contains(&(sid, seq)) {
-            return Ok(None);
+            return None;
         }
         let named = self.read(Table::Queue, key).and_then(|value| format::shared_id(&value));
         if named.is_some() {
             self.released.insert((sid, seq));
         }
-        Ok(named)
+        named
     }
 
     /// Treats an unreadable row as missing, so that a damaged block of one session does not block the commits of all
@@ -254,27 +250,15 @@ impl<E: Engine> Commit<'_, E> {
         let key = keys::tagged(OWNER, sid);
         let Some(row) = self.read(Table::Sessions, &key) else { return };
         let Ok((_, node, client_id)) = read::decode_owner(&row) else { return }; // any epoch can claim the session
-        self.scratch.clear();
-        read::encode_owner(epoch, &node, &client_id, &mut self.scratch);
-        self.engine.put(&mut self.batch, Table::Sessions, &key, &self.scratch);
+        self.put(Table::Sessions, &key, |out| read::encode_owner(epoch, &node, &client_id, out));
     }
 
-    fn save_session(&mut self, sid: Sid, record: &SessionRecord) {
-        self.scratch.clear();
-        format::encode_session(record, &mut self.scratch);
-        self.engine.put(&mut self.batch, Table::Sessions, &keys::tagged(SESSION, sid), &self.scratch);
-    }
-
-    fn drop_session(&mut self, sid: Sid) -> Result<(), StoreError> {
-        drop_session(self.engine, &mut self.batch, self.index, sid)
-    }
-
-    fn is_newest(&self, topic: &str, stamp: Stamp) -> Result<bool, StoreError> {
+    fn is_newest(&self, topic: &str, stamp: Stamp) -> bool {
         let known = match self.retained.get(topic) {
             Some(known) => *known,
             None => self.read(Table::Retained, topic.as_bytes()).and_then(|row| format::retained_stamp(&row)),
         };
-        Ok(known.is_none_or(|known| known <= stamp))
+        known.is_none_or(|known| known <= stamp)
     }
 
     fn finish(mut self) -> E::Batch {

@@ -36,11 +36,15 @@ impl<E: Engine> Embedded<E> {
     fn validate_claim(&self, claim: &Claim, live: &MemIndex) -> Result<Option<Sid>, StoreError> {
         let known = self.engine.get(Table::Sessions, &keys::client(&claim.client_id))?;
         let known = known.and_then(|value| value.try_into().ok()).map(|value| Sid(u64::from_be_bytes(value)));
-        let known = known.filter(|sid| live.owners.contains_key(sid)); // not if it is being removed
-        if let Some(sid) = known {
-            self.check_epoch(sid, claim, live.owners.get(&sid))?;
+        // A session without an owner is being removed.
+        let Some((sid, owner)) = known.and_then(|sid| Some((sid, live.owners.get(&sid)?))) else { return Ok(None) };
+        let row = self.engine.get(Table::Sessions, &keys::tagged(OWNER, sid))?;
+        let node = row.and_then(|row| read::decode_owner(&row).ok()).map(|(_, node, _)| node).unwrap_or_default();
+        if claim.is_granted(owner.epoch, &node) {
+            Ok(Some(sid))
+        } else {
+            Err(StoreError::Fenced { stored: owner.epoch })
         }
-        Ok(known)
     }
 
     fn assign(&self, claim: &Claim, known: Option<Sid>, batch: &mut E::Batch, live: &mut MemIndex) -> Sid {
@@ -61,13 +65,6 @@ impl<E: Engine> Embedded<E> {
         self.engine.put(batch, Table::Sessions, &keys::tagged(OWNER, sid), &owner);
         live.owners.entry(sid).or_insert(Owner { is_unused: true, ..Owner::default() }).epoch = claim.epoch;
         sid
-    }
-
-    fn check_epoch(&self, sid: Sid, claim: &Claim, owner: Option<&Owner>) -> Result<(), StoreError> {
-        let stored = owner.map_or(0, |owner| owner.epoch);
-        let row = self.engine.get(Table::Sessions, &keys::tagged(OWNER, sid))?;
-        let node = row.and_then(|row| read::decode_owner(&row).ok()).map(|(_, node, _)| node).unwrap_or_default();
-        if claim.is_granted(stored, &node) { Ok(()) } else { Err(StoreError::Fenced { stored }) }
     }
 
     fn load_claimed(&self, sid: Sid) -> Result<Claimed, StoreError> {

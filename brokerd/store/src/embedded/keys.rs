@@ -54,6 +54,10 @@ pub(crate) const COMMITS: u8 = b'y';
 /// `z`: only in a complete replica. How far the wall clock of its source node is ahead of the local clock.
 pub(crate) const COMPLETE: u8 = b'z';
 
+/// The tags after the `sid` in the keys of [`Table::Flight`].
+pub(crate) const SENT: u8 = 0;
+pub(crate) const RECEIVED: u8 = 1;
+
 pub(crate) fn row(sid: Sid, seq: u64) -> [u8; 16] {
     let mut key = [0; 16];
     key[..8].copy_from_slice(&sid.0.to_be_bytes());
@@ -98,16 +102,15 @@ pub(crate) fn quarantine_key(table: Table, key: &[u8]) -> Vec<u8> {
 }
 
 pub(crate) fn sent(sid: Sid, seq: u64) -> [u8; 17] {
-    let mut key = [0; 17];
+    let mut key = [SENT; 17];
     key[..8].copy_from_slice(&sid.0.to_be_bytes());
     key[9..].copy_from_slice(&seq.to_be_bytes());
     key
 }
 
 pub(crate) fn received(sid: Sid, packet_id: u16) -> [u8; 11] {
-    let mut key = [0; 11];
+    let mut key = [RECEIVED; 11];
     key[..8].copy_from_slice(&sid.0.to_be_bytes());
-    key[8] = 1;
     key[9..].copy_from_slice(&packet_id.to_be_bytes());
     key
 }

@@ -9,7 +9,7 @@ use mqtt::session::Granted;
 use platform::hash::HashMap;
 
 use super::Embedded;
-use super::engine::Engine;
+use super::engine::{Engine, Range};
 use super::keys::{self, OWNER, SESSION, Table};
 use super::unfinished::Unfinished;
 use crate::backend::{Delayed, Page, Retained, SessionHead, Stored};
@@ -96,19 +96,13 @@ impl<E: Engine> Embedded<E> {
         limit: usize,
         with_queues: bool,
     ) -> Result<Page<SessionHead, Sid>, StoreError> {
-        let mut items: Vec<SessionHead> = Vec::new();
         let from = keys::tagged(OWNER, after.unwrap_or_default());
         let to = keys::tagged(OWNER, Sid(u64::MAX));
-        self.engine.scan(Table::Sessions, (Bound::Excluded(&from), Bound::Included(&to)), &mut |key, value| {
-            match decode_owner(value) {
-                Ok((epoch, node, client_id)) => {
-                    let sid = keys::parse_tagged(key);
-                    let (queue, received) = (Vec::new(), Vec::new());
-                    items.push(SessionHead { sid, client_id, epoch, node, record: None, queue, received });
-                }
-                Err(_) => self.report_corrupt(Table::Sessions, key),
-            }
-            if items.len() >= limit { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
+        let range = (Bound::Excluded(&from[..]), Bound::Included(&to[..]));
+        let mut items = self.decode_rows(Table::Sessions, range, limit, |key, value| {
+            let (epoch, node, client_id) = decode_owner(value)?;
+            let sid = keys::parse_tagged(key);
+            Ok(SessionHead { sid, client_id, epoch, node, record: None, queue: Vec::new(), received: Vec::new() })
         })?;
         let (Some(first), Some(last)) = (items.first().map(|one| one.sid), items.last().map(|one| one.sid)) else {
             return Ok(Page { items, next: None });
@@ -158,19 +152,8 @@ impl<E: Engine> Embedded<E> {
     }
 
     pub(super) fn all_notes(&self) -> Result<Vec<Note>, StoreError> {
-        let mut notes = Vec::new();
-        self.engine.scan(
-            Table::Sessions,
-            (Bound::Included(&[format::NOTE]), Bound::Excluded(&[format::NOTE + 1])),
-            &mut |key, value| {
-                match format::decode_note(key, value) {
-                    Ok(note) => notes.push(note),
-                    Err(_) => self.report_corrupt(Table::Sessions, key),
-                }
-                ControlFlow::Continue(())
-            },
-        )?;
-        Ok(notes)
+        let range: Range<'_> = (Bound::Included(&[format::NOTE]), Bound::Excluded(&[format::NOTE + 1]));
+        self.decode_rows(Table::Sessions, range, usize::MAX, format::decode_note)
     }
 
     pub(super) fn retained_page(
@@ -178,16 +161,9 @@ impl<E: Engine> Embedded<E> {
         after: Option<&str>,
         limit: usize,
     ) -> Result<Page<Retained, Box<str>>, StoreError> {
-        let mut items = Vec::new();
         let from = after.map_or(Bound::Unbounded, |topic| Bound::Excluded(topic.as_bytes()));
-        self.engine.scan(Table::Retained, (from, Bound::Unbounded), &mut |key, value| {
-            match format::decode_retained(key, value) {
-                Ok(retained) => items.push(retained),
-                Err(_) => self.report_corrupt(Table::Retained, key),
-            }
-            if items.len() >= limit { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
-        })?;
-        let next = if items.len() >= limit { items.last().map(|one: &Retained| one.topic.clone()) } else { None };
+        let items = self.decode_rows(Table::Retained, (from, Bound::Unbounded), limit, format::decode_retained)?;
+        let next = items.last().filter(|_| items.len() >= limit).map(|last| last.topic.clone());
         Ok(Page { items, next })
     }
 
@@ -196,17 +172,28 @@ impl<E: Engine> Embedded<E> {
         after: Option<MessageId>,
         limit: usize,
     ) -> Result<Page<Delayed, MessageId>, StoreError> {
-        let mut items = Vec::new();
         let from = after.map(format::encode_id);
         let from = from.as_ref().map_or(Bound::Unbounded, |key| Bound::Excluded(&key[..]));
-        self.engine.scan(Table::Delayed, (from, Bound::Unbounded), &mut |key, value| {
-            match format::decode_delayed(key, value) {
-                Ok(delayed) => items.push(delayed),
-                Err(_) => self.report_corrupt(Table::Delayed, key),
+        let items = self.decode_rows(Table::Delayed, (from, Bound::Unbounded), limit, format::decode_delayed)?;
+        let next = items.last().filter(|_| items.len() >= limit).map(|last| last.id);
+        Ok(Page { items, next })
+    }
+
+    fn decode_rows<T>(
+        &self,
+        table: Table,
+        range: Range<'_>,
+        limit: usize,
+        decode: impl Fn(&[u8], &[u8]) -> Result<T, DecodeError>,
+    ) -> Result<Vec<T>, StoreError> {
+        let mut items = Vec::new();
+        self.engine.scan(table, range, &mut |key, value| {
+            match decode(key, value) {
+                Ok(item) => items.push(item),
+                Err(_) => self.report_corrupt(table, key),
             }
             if items.len() >= limit { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
         })?;
-        let next = if items.len() >= limit { items.last().map(|one: &Delayed| one.id) } else { None };
-        Ok(Page { items, next })
+        Ok(items)
     }
 }

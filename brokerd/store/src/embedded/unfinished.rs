@@ -10,18 +10,13 @@ use super::engine::Engine;
 use super::keys::{self, Table};
 use crate::backend::Waiting;
 use crate::error::StoreError;
-use crate::format;
+use crate::format::{self, InFlight};
 use crate::record::Sid;
 
 #[derive(Debug, Default)]
 pub(super) struct Unfinished {
     pub(super) queue: Vec<Waiting>,
     pub(super) received: Vec<PacketId>,
-}
-
-enum InFlight {
-    Sent { seq: u64, packet_id: PacketId, is_released: bool },
-    Received(PacketId),
 }
 
 impl<E: Engine> Embedded<E> {
@@ -32,7 +27,7 @@ impl<E: Engine> Embedded<E> {
         let (from, to) = (keys::sent(first, 0), keys::received(last, u16::MAX));
         self.engine.scan(Table::Flight, (Bound::Included(&from), Bound::Included(&to)), &mut |key, value| {
             let (sid, _) = keys::parse_row(key);
-            match decode_in_flight(key, value) {
+            match key.get(8..).and_then(|key| format::decode_in_flight(key, value, keys::SENT, keys::RECEIVED)) {
                 Some(InFlight::Sent { seq, packet_id, is_released }) => {
                     sent.insert((sid, seq), (packet_id, is_released));
                 }
@@ -67,17 +62,5 @@ impl<E: Engine> Embedded<E> {
             queue.insert(at, Waiting { seq, qos, size: 0, expires_at: None, packet_id, is_released: true });
         }
         Ok(found)
-    }
-}
-
-fn decode_in_flight(key: &[u8], value: &[u8]) -> Option<InFlight> {
-    match (key.get(8..)?, value) {
-        ([0, seq @ ..], [high, low, released]) => {
-            let seq = u64::from_be_bytes(seq.try_into().ok()?);
-            let packet_id = PacketId::new(u16::from_be_bytes([*high, *low]))?;
-            Some(InFlight::Sent { seq, packet_id, is_released: *released != 0 })
-        }
-        ([1, high, low], []) => PacketId::new(u16::from_be_bytes([*high, *low])).map(InFlight::Received),
-        _ => None,
     }
 }

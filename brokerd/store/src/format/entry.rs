@@ -3,7 +3,7 @@ use std::sync::Arc;
 
 use mqtt::{MessageId, Qos};
 
-use super::message::{decode_id, encode_id, encode_message, read_message};
+use super::message::{decode_id, decode_message, encode_id, encode_message};
 use super::{DecodeError, Reader, VERSION, put_varint};
 use crate::op::{Body, Entry};
 
@@ -67,7 +67,7 @@ pub fn decode_entry(bytes: &[u8]) -> Result<Entry, DecodeError> {
             reader.end()?;
             Body::Shared(id, size)
         }
-        None => Body::Inline(Arc::new(read_message(reader)?)),
+        None => Body::Inline(Arc::new(decode_message(reader.rest())?)),
     };
     Ok(Entry { qos, retain: has(RETAIN), subscription_ids: ids.into(), shared, expires_at, body })
 }
@@ -79,34 +79,28 @@ pub(crate) fn shared_id(bytes: &[u8]) -> Option<MessageId> {
     if is_named { decode_id(&mut reader).ok() } else { None }
 }
 
-/// The bytes of the message, shared or inline, which count for the limits of a queue.
-pub(crate) fn body_size(bytes: &[u8]) -> u64 {
-    let named = || {
-        let mut reader = Reader::versioned(bytes).ok()?;
-        let is_named = reader.u8().ok()? & SHARED_BODY != 0;
-        if !is_named {
-            return None;
-        }
-        reader.take(18).ok()?;
-        reader.varint().ok()
-    };
-    named().unwrap_or(bytes.len() as u64)
-}
-
 /// QoS, size for the limits of a queue, and expiry. Does not read the message.
 pub(crate) fn entry_header(bytes: &[u8]) -> Result<(Qos, u32, Option<u64>), DecodeError> {
-    let flags = bytes.get(1).copied().unwrap_or_default();
+    let (flags, size, expires_at) = read_header(bytes)?;
     let qos = Qos::from_bits(flags & 0b11).ok_or(DecodeError::Malformed)?;
-    Ok((qos, u32::try_from(body_size(bytes)).unwrap_or(u32::MAX), expiry(bytes)?))
+    Ok((qos, u32::try_from(size).unwrap_or(u32::MAX), expires_at))
 }
 
 /// The expiry of an entry. Checks only the preceding fields, and does not read the message.
 pub(crate) fn expiry(bytes: &[u8]) -> Result<Option<u64>, DecodeError> {
+    read_header(bytes).map(|(_, _, expires_at)| expires_at)
+}
+
+/// The flags, the bytes of the shared or inline message, and the expiry.
+fn read_header(bytes: &[u8]) -> Result<(u8, u64, Option<u64>), DecodeError> {
     let mut reader = Reader::versioned(bytes)?;
     let flags = reader.u8()?;
-    if flags & SHARED_BODY != 0 {
-        reader.take(18)?;
-        reader.varint()?;
-    }
-    if flags & EXPIRES != 0 { reader.varint().map(Some) } else { Ok(None) }
+    let size = if flags & SHARED_BODY != 0 {
+        decode_id(&mut reader)?;
+        reader.varint()?
+    } else {
+        bytes.len() as u64
+    };
+    let expires_at = if flags & EXPIRES != 0 { Some(reader.varint()?) } else { None };
+    Ok((flags, size, expires_at))
 }

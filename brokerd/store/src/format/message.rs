@@ -14,9 +14,7 @@ pub(crate) fn encode_id(id: MessageId) -> [u8; 18] {
 }
 
 pub(crate) fn decode_id(reader: &mut Reader<'_>) -> Result<MessageId, DecodeError> {
-    let origin = reader.u64()?;
-    let worker = reader.take(2)?.try_into().map(u16::from_be_bytes).map_err(|_| DecodeError::Malformed)?;
-    Ok(MessageId { origin, worker, sequence: reader.u64()? })
+    Ok(MessageId { origin: reader.u64()?, worker: u16::from_be_bytes(reader.array()?), sequence: reader.u64()? })
 }
 
 /// Appends a message: version, flags, id, topic, properties, and the payload to the end. The expiry is omitted, because
@@ -28,10 +26,6 @@ pub fn encode_message(message: &Message, out: &mut Vec<u8>) {
     put_bytes(out, message.topic_bytes());
     put_bytes(out, message.properties());
     out.extend_from_slice(message.payload());
-}
-
-pub(crate) fn read_message(reader: Reader<'_>) -> Result<Message, DecodeError> {
-    decode_message(reader.rest())
 }
 
 /// Decodes the output of [`encode_message`].

@@ -2,6 +2,7 @@
 //! unknown record returns an error, and never panics.
 
 mod entry;
+mod in_flight;
 mod message;
 mod note;
 mod retained_delayed;
@@ -10,6 +11,7 @@ mod wire;
 
 pub use entry::{decode_entry, encode_entry};
 pub(crate) use entry::{entry_header, expiry, shared_id};
+pub(crate) use in_flight::{InFlight, decode_in_flight, encode_sent};
 pub(crate) use message::{decode_id, encode_id};
 pub use message::{decode_message, encode_message};
 pub(crate) use note::{NOTE, decode_note, encode_note, encode_note_key};

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use mqtt::MessageId;
 
-use super::message::{decode_id, read_message};
+use super::message::{decode_id, decode_message};
 use super::{DecodeError, Reader, VERSION, encode_id, encode_message, put_bytes};
 use crate::note::{Groups, Label, Missed, Note, NoteKey, Receiver, Unsettled};
 
@@ -50,7 +50,7 @@ pub(crate) fn encode_note(note: &Note, out: &mut Vec<u8>) {
 
 pub(crate) fn decode_note(key: &[u8], value: &[u8]) -> Result<Note, DecodeError> {
     let (mut key, mut value) = (Reader::new(key), Reader::versioned(value)?);
-    let short = |key: &mut Reader<'_>| Ok(u16::from_be_bytes([key.u8()?, key.u8()?]));
+    let short = |key: &mut Reader<'_>| key.array().map(u16::from_be_bytes);
     match key.take(2)? {
         [NOTE, b'l'] => Ok(Note::Label(Label { cluster: value.u64()?, store: value.u64()? })),
         [NOTE, b'r'] => Ok(Note::Receipt(decode_id(&mut key)?, key.u64()?)),
@@ -62,7 +62,8 @@ pub(crate) fn decode_note(key: &[u8], value: &[u8]) -> Result<Note, DecodeError>
         [NOTE, b'o'] => {
             let (expires_at, retained_at, publisher) = (value.u64()?, value.u64()?, value.u64()?);
             let group = Some(value.str()?).filter(|group| !group.is_empty()).map(Into::into);
-            let (message, expires_at) = (Arc::new(read_message(value)?), (expires_at > 0).then_some(expires_at));
+            let (message, expires_at) =
+                (Arc::new(decode_message(value.rest())?), (expires_at > 0).then_some(expires_at));
             Ok(Note::Outbox(Unsettled { message, expires_at, retained_at, publisher, group }))
         }
         [NOTE, b'm'] => decode_missed(value).map(Note::Missed),
@@ -76,7 +77,7 @@ fn decode_missed(mut value: Reader<'_>) -> Result<Missed, DecodeError> {
     let names = (0..count).map(|_| value.str().map(Arc::from)).collect::<Result<_, _>>()?;
     let groups = if is_all_but { Groups::AllBut(names) } else { Groups::Only(names) };
     let node = Some(value.str()?).filter(|node| !node.is_empty()).map(Arc::from);
-    let (message, expires_at) = (Arc::new(read_message(value)?), (expires_at > 0).then_some(expires_at));
+    let (message, expires_at) = (Arc::new(decode_message(value.rest())?), (expires_at > 0).then_some(expires_at));
     Ok(Missed { message, expires_at, publisher, is_only_for_groups, groups, node })
 }
 

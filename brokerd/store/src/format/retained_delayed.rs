@@ -2,7 +2,7 @@ use std::sync::Arc;
 
 use mqtt::Message;
 
-use super::message::{decode_id, encode_message, read_message};
+use super::message::{decode_id, decode_message, encode_message};
 use super::{DecodeError, Reader, VERSION, put_bytes, put_varint, put_version};
 use crate::backend::{Delayed, Retained};
 use crate::record::{Stamp, UnixMillis};
@@ -17,8 +17,7 @@ pub(crate) fn encode_retained(
     out: &mut Vec<u8>,
 ) {
     out.push(VERSION);
-    out.extend_from_slice(&stamp.hlc.to_be_bytes());
-    out.extend_from_slice(&stamp.node.to_be_bytes());
+    out.extend_from_slice(&stamp.to_be_bytes());
     out.push(if message.is_some() { HAS_MESSAGE } else { 0 } | if expires_at.is_some() { EXPIRES } else { 0 });
     if let Some(at) = expires_at {
         put_varint(out, at);
@@ -39,7 +38,7 @@ pub(crate) fn decode_retained(topic: &[u8], bytes: &[u8]) -> Result<Retained, De
     let stamp = Stamp { hlc: reader.u64()?, node: reader.u64()? };
     let flags = reader.u8()?;
     let expires_at = if flags & EXPIRES != 0 { Some(reader.varint()?) } else { None };
-    let message = if flags & HAS_MESSAGE != 0 { Some(Arc::new(read_message(reader)?)) } else { None };
+    let message = if flags & HAS_MESSAGE != 0 { Some(Arc::new(decode_message(reader.rest())?)) } else { None };
     Ok(Retained { topic, stamp, message, expires_at })
 }
 
@@ -62,6 +61,6 @@ pub(crate) fn decode_delayed(key: &[u8], bytes: &[u8]) -> Result<Delayed, Decode
     let expires_at = Some(reader.varint()?).filter(|at| *at != 0);
     let client_id = reader.str()?.into();
     let principal = if reader.u8()? != 0 { Some(reader.str()?.into()) } else { None };
-    let message = Arc::new(read_message(reader)?);
+    let message = Arc::new(decode_message(reader.rest())?);
     Ok(Delayed { id, due, message, expires_at, client_id, principal, ip })
 }

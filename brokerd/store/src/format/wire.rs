@@ -49,7 +49,7 @@ impl<'a> Reader<'a> {
             return Ok((Self::versioned(bytes)?, None));
         };
         let mut reader = Self(rest);
-        let ip: [u8; 16] = reader.take(16)?.try_into().map_err(|_| DecodeError::Malformed)?;
+        let ip: [u8; 16] = reader.array()?;
         Ok((reader, Some(Ipv6Addr::from(ip).to_canonical())))
     }
 
@@ -57,6 +57,10 @@ impl<'a> Reader<'a> {
         let (head, rest) = self.0.split_at_checked(len).ok_or(DecodeError::Malformed)?;
         self.0 = rest;
         Ok(head)
+    }
+
+    pub(crate) fn array<const N: usize>(&mut self) -> Result<[u8; N], DecodeError> {
+        self.take(N)?.try_into().map_err(|_| DecodeError::Malformed)
     }
 
     pub(crate) const fn is_at_end(&self) -> bool {
@@ -68,7 +72,7 @@ impl<'a> Reader<'a> {
     }
 
     pub(crate) fn u64(&mut self) -> Result<u64, DecodeError> {
-        self.take(8)?.try_into().map(u64::from_be_bytes).map_err(|_| DecodeError::Malformed)
+        self.array().map(u64::from_be_bytes)
     }
 
     pub(crate) fn varint(&mut self) -> Result<u64, DecodeError> {

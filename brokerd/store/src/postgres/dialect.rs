@@ -17,9 +17,8 @@ pub(super) struct Rendered {
 
 #[derive(Debug)]
 pub(super) enum Parameter {
-    Int(i64),
+    Int(Option<i64>),
     Bytes(Vec<u8>),
-    Null(Option<i64>),
     Ints(Vec<Option<i64>>),
     Blobs(Vec<Option<Vec<u8>>>),
 }
@@ -29,7 +28,6 @@ impl Parameter {
         match self {
             Self::Int(value) => value,
             Self::Bytes(value) => value,
-            Self::Null(value) => value,
             Self::Ints(values) => values,
             Self::Blobs(values) => values,
         }
@@ -41,14 +39,12 @@ impl Parameter {
 }
 
 pub(super) fn render(statement: &Statement) -> Vec<Rendered> {
-    let plain = |text: &str| vec![Rendered { text: text.to_owned(), parameters: Vec::new() }];
+    let plain = |text: &str| Rendered { text: text.to_owned(), parameters: Vec::new() };
     match statement {
-        Statement::Begin { is_durable: true } => plain("BEGIN"),
-        Statement::Begin { is_durable: false } => {
-            [plain("BEGIN"), plain("SET LOCAL synchronous_commit TO off")].into_iter().flatten().collect()
-        }
-        Statement::Commit => plain("COMMIT"),
-        Statement::Rollback => plain("ROLLBACK"),
+        Statement::Begin { is_durable: true } => vec![plain("BEGIN")],
+        Statement::Begin { is_durable: false } => vec![plain("BEGIN"), plain("SET LOCAL synchronous_commit TO off")],
+        Statement::Commit => vec![plain("COMMIT")],
+        Statement::Rollback => vec![plain("ROLLBACK")],
         Statement::Text(text, values) => {
             vec![Rendered { text: number_params(text), parameters: values.iter().map(scalar_param).collect() }]
         }
@@ -67,12 +63,12 @@ pub(super) fn render(statement: &Statement) -> Vec<Rendered> {
             let text = format!(
                 "UPDATE brokerd_message SET created_at = {NOW} WHERE mid = ANY($1::bytea[]) AND created_at < {NOW} - $2"
             );
-            vec![Rendered { text, parameters: vec![array_param(mids), Parameter::Int(*millis)] }]
+            vec![Rendered { text, parameters: vec![array_param(mids), Parameter::Int(Some(*millis))] }]
         }
         Statement::Insert(table, known, columns) => vec![insert(table, *known, columns)],
         Statement::Delete(table, columns) => {
-            let on = |n: usize, key: &str| format!("t.{key} = k.c{n}");
-            vec![delete(table.name, columns, &join_condition(table.key, on))]
+            let on: Vec<_> = table.key.iter().enumerate().map(|(n, key)| format!("t.{key} = k.c{n}")).collect();
+            vec![delete(table.name, columns, &on.join(" AND "))]
         }
         Statement::DeleteRanges(table, columns) => {
             vec![delete(table.name, columns, "t.sid = k.c0 AND t.seq BETWEEN k.c1 AND k.c2")]
@@ -112,10 +108,6 @@ fn unnest(parameters: &[Parameter]) -> String {
     format!("unnest({})", arrays.collect::<Vec<_>>().join(", "))
 }
 
-fn join_condition(key: &[&str], on: impl Fn(usize, &str) -> String) -> String {
-    key.iter().enumerate().map(|(n, name)| on(n, name)).collect::<Vec<_>>().join(" AND ")
-}
-
 fn number_params(text: &str) -> String {
     let mut parts = text.split('?');
     let mut out = parts.next().unwrap_or_default().to_owned();
@@ -127,8 +119,8 @@ fn number_params(text: &str) -> String {
 
 fn scalar_param(value: &Value) -> Parameter {
     match value {
-        Value::Null => Parameter::Null(None),
-        Value::Int(value) => Parameter::Int(*value),
+        Value::Null => Parameter::Int(None),
+        Value::Int(value) => Parameter::Int(Some(*value)),
         Value::Bytes(bytes) => Parameter::Bytes(bytes.clone()),
     }
 }

@@ -8,7 +8,7 @@ use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::task::JoinSet;
 use tokio_postgres::config::SslMode;
 use tokio_postgres::error::{Severity, SqlState};
-use tokio_postgres::types::{Format, IsNull, ToSql, Type, to_sql_checked};
+use tokio_postgres::types::{IsNull, ToSql, Type, to_sql_checked};
 use tokio_postgres::{Client, Config, Error, NoTls, SimpleQueryMessage};
 
 use super::link::to_fault;
@@ -178,10 +178,6 @@ impl ToSql for Json<'_> {
 
     fn accepts(kind: &Type) -> bool {
         [Type::JSON, Type::JSONB, Type::TEXT, Type::VARCHAR].contains(kind)
-    }
-
-    fn encode_format(&self, _: &Type) -> Format {
-        Format::Binary
     }
 
     to_sql_checked!();

@@ -1,11 +1,11 @@
 //! A connection to PostgreSQL. It prepares each statement once, and pipelines statements without waiting for answers.
 
+use std::future::poll_fn;
 use std::pin::Pin;
-use std::task::{Context, Poll};
+use std::task::Poll;
 
 use async_trait::async_trait;
-use foldhash::fast::RandomState;
-use hashbrown::HashMap;
+use platform::hash::HashMap;
 use tokio_postgres::types::Type;
 use tokio_postgres::{Client, Error};
 
@@ -18,7 +18,7 @@ const MAX_PREPARED: usize = 256;
 
 pub(crate) struct PostgresLink {
     client: Client,
-    prepared: HashMap<String, tokio_postgres::Statement, RandomState>,
+    prepared: HashMap<String, tokio_postgres::Statement>,
 }
 
 impl std::fmt::Debug for PostgresLink {
@@ -63,10 +63,8 @@ impl Link for PostgresLink {
                 ready.push((at, self.prepare(&words.text).await.map_err(|error| to_fault(&error))?, words));
             }
         }
-        let asked = ready
-            .iter()
-            .map(|(_, prepared, words)| Pipelined::Pending(Box::pin(execute(&self.client, prepared, words))));
-        let answers = Pipeline(asked.collect()).await.map_err(|error| to_fault(&error))?;
+        let asked = ready.iter().map(|(_, prepared, words)| Box::pin(execute(&self.client, prepared, words)));
+        let answers = pipeline(asked.collect()).await.map_err(|error| to_fault(&error))?;
         let mut replies = vec![Reply::default(); statements.len()];
         for ((at, ..), answer) in ready.iter().zip(answers) {
             if let Some(reply) = replies.get_mut(*at) {
@@ -141,36 +139,19 @@ fn classify(code: &str, message: &str) -> Fault {
     }
 }
 
-enum Pipelined<'a> {
-    Pending(Pin<Box<dyn Future<Output = Result<Reply, Error>> + Send + 'a>>),
-    Done(Option<Reply>),
-}
-
 /// Sends all statements in order when first polled. Returns after the last answer or the first error.
-struct Pipeline<'a>(Vec<Pipelined<'a>>);
-
-impl Future for Pipeline<'_> {
-    type Output = Result<Vec<Reply>, Error>;
-
-    fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Self::Output> {
-        let mut is_pending = false;
-        for asking in &mut self.0 {
-            let Pipelined::Pending(future) = asking else { continue };
-            match future.as_mut().poll(context) {
-                Poll::Ready(Ok(reply)) => *asking = Pipelined::Done(Some(reply)),
-                Poll::Ready(Err(error)) => return Poll::Ready(Err(error)),
-                Poll::Pending => is_pending = true,
+async fn pipeline(mut asked: Vec<Pin<Box<impl Future<Output = Result<Reply, Error>>>>>) -> Result<Vec<Reply>, Error> {
+    let mut replies: Vec<Option<Reply>> = vec![None; asked.len()];
+    poll_fn(|context| {
+        for (future, reply) in asked.iter_mut().zip(&mut replies).filter(|(_, reply)| reply.is_none()) {
+            if let Poll::Ready(answer) = future.as_mut().poll(context) {
+                *reply = Some(answer?);
             }
         }
-        if is_pending {
-            return Poll::Pending;
-        }
-        let taken = |asking: &mut Pipelined<'_>| match asking {
-            Pipelined::Done(reply) => reply.take().unwrap_or_default(),
-            Pipelined::Pending(_) => Reply::default(),
-        };
-        Poll::Ready(Ok(self.0.iter_mut().map(taken).collect()))
-    }
+        if replies.iter().all(Option::is_some) { Poll::Ready(Ok::<_, Error>(())) } else { Poll::Pending }
+    })
+    .await?;
+    Ok(replies.into_iter().map(Option::unwrap_or_default).collect())
 }
 
 #[cfg(test)]

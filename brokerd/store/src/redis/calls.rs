@@ -1,10 +1,9 @@
 //! Turns batches into script calls. The changes of a session in a batch stay together, along with the messages that
 //! they refer to. A batch with a received QoS 2 PUBLISH stays together as a whole.
 
-use foldhash::fast::RandomState;
-use hashbrown::{HashMap, HashSet};
 use mqtt::MessageId;
 use mqtt::message::SharedMessage;
+use platform::hash::{HashMap, HashSet};
 use redis::Cmd;
 
 use super::rows;
@@ -38,7 +37,7 @@ impl Part<'_> {
 pub(super) struct Call<'a> {
     parts: Vec<Part<'a>>,
     bodies: Vec<(MessageId, &'a SharedMessage)>,
-    body_ids: HashSet<MessageId, RandomState>,
+    body_ids: HashSet<MessageId>,
     ops: usize,
     bytes: usize,
 }
@@ -46,8 +45,8 @@ pub(super) struct Call<'a> {
 pub(super) fn split_batches<'a>(batches: &[&'a [Op]]) -> Vec<Call<'a>> {
     let mut calls: Vec<Call<'a>> = Vec::new();
     for (batch, ops) in batches.iter().enumerate() {
-        let mut bodies: HashMap<MessageId, &SharedMessage, RandomState> = HashMap::default();
-        let mut places: HashMap<Option<(Sid, u64)>, usize, RandomState> = HashMap::default();
+        let mut bodies: HashMap<MessageId, &SharedMessage> = HashMap::default();
+        let mut places: HashMap<Option<(Sid, u64)>, usize> = HashMap::default();
         let mut parts: Vec<Part<'a>> = Vec::new();
         for op in *ops {
             if let Op::PutMessage(id, message) = op {
@@ -84,10 +83,10 @@ impl<'a> Call<'a> {
         self.ops + ops > MAX_OPS || self.bytes > MAX_BYTES
     }
 
-    fn add(&mut self, part: Part<'a>, bodies: &HashMap<MessageId, &'a SharedMessage, RandomState>) {
+    fn add(&mut self, part: Part<'a>, bodies: &HashMap<MessageId, &'a SharedMessage>) {
         for op in &part.ops {
             self.bytes += op.size();
-            let Some(id) = shared_body_id(op) else { continue };
+            let Op::Enqueue { entry: Entry { body: Body::Shared(id, _), .. }, .. } = **op else { continue };
             if let Some(message) = bodies.get(&id).filter(|_| self.body_ids.insert(id)) {
                 self.bytes += message.heap_size();
                 self.bodies.push((id, message));
@@ -142,13 +141,6 @@ impl<'a> Call<'a> {
     }
 }
 
-fn shared_body_id(op: &Op) -> Option<MessageId> {
-    match op {
-        Op::Enqueue { entry: Entry { body: Body::Shared(id, _), .. }, .. } => Some(*id),
-        _ => None,
-    }
-}
-
 fn step_count(op: &Op) -> usize {
     match op {
         Op::AckRange { first, last, .. } if is_short(*first, *last) => (*first..=*last).count(),
@@ -173,8 +165,8 @@ fn write_op(op: &Op, command: &mut Cmd, scratch: &mut Vec<u8>) {
             format::encode_entry(entry, scratch);
             put("E", scratch, rows::score(entry.expires_at).as_bytes());
         }
-        Op::Sent { seq, packet_id, .. } => put("S", &seq.to_be_bytes(), &rows::sent(*packet_id, false)),
-        Op::Released { seq, packet_id, .. } => put("R", &seq.to_be_bytes(), &rows::sent(*packet_id, true)),
+        Op::Sent { seq, packet_id, .. } => put("S", &seq.to_be_bytes(), &format::encode_sent(*packet_id, false)),
+        Op::Released { seq, packet_id, .. } => put("R", &seq.to_be_bytes(), &format::encode_sent(*packet_id, true)),
         Op::Ack { seq, .. } => put("A", &seq.to_be_bytes(), b""),
         Op::AckRange { first, last, .. } if is_short(*first, *last) => {
             (*first..=*last).for_each(|seq| put("A", &seq.to_be_bytes(), b""));
@@ -191,7 +183,7 @@ fn write_op(op: &Op, command: &mut Cmd, scratch: &mut Vec<u8>) {
             format::encode_retained(*stamp, message.as_deref(), *expires_at, scratch);
             put("P", topic.as_bytes(), scratch);
         }
-        Op::DropRetained { topic, stamp } => put("Q", topic.as_bytes(), &rows::stamp(*stamp)),
+        Op::DropRetained { topic, stamp } => put("Q", topic.as_bytes(), &stamp.to_be_bytes()),
         Op::PutDelayed(delayed) => {
             format::encode_delayed(delayed, scratch);
             put("Y", &format::encode_id(delayed.id), scratch);

@@ -158,13 +158,10 @@ impl Server {
         command.arg(now).arg(limit.clamp(1, EXPIRE_LIMIT));
         type Answer = (Vec<(Vec<u8>, String)>, Vec<(Vec<u8>, Vec<u8>)>, u8);
         let (ended, gone, is_round): Answer = self.changes.query(&open, command).await?;
-        if !ended.is_empty() {
-            self.needs_sweep.store(true, Relaxed);
-        }
         let entry =
             |(sid, seq): (Vec<u8>, Vec<u8>)| Some((rows::read_sid(&sid)?, u64::from_be_bytes(seq.try_into().ok()?)));
-        if is_round != 0 {
-            self.needs_sweep.store(true, Relaxed); // a dead node may have left rows
+        if !ended.is_empty() || is_round != 0 {
+            self.needs_sweep.store(true, Relaxed); // a dead node may have left rows too
         }
         Ok(Expired {
             sessions: ended.into_iter().filter_map(|(sid, id)| Some((rows::read_sid(&sid)?, id.into()))).collect(),

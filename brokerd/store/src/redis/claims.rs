@@ -2,8 +2,7 @@
 
 use std::sync::atomic::Ordering::Relaxed;
 
-use foldhash::fast::RandomState;
-use hashbrown::HashMap;
+use platform::hash::HashMap;
 use redis::Value;
 
 use super::link::Refusal;
@@ -34,7 +33,7 @@ impl Server {
             self.needs_sweep.store(true, Relaxed);
         }
         let granted: Vec<ClaimResult> = answers.into_iter().map(|answer| self.parse_claim(answer)).collect();
-        if let Some(Err(error @ StoreError::Unavailable(_))) = granted.iter().find(|one| is_unavailable(one)) {
+        if let Some(Err(error)) = granted.iter().find(|one| matches!(one, Err(StoreError::Unavailable(_)))) {
             return Err(error.clone());
         }
         self.mark_answered();
@@ -43,8 +42,7 @@ impl Server {
         let sids: Vec<Sid> = granted.iter().filter_map(|one| one.as_ref().ok()).copied().collect();
         let heads =
             if sids.is_empty() { Vec::new() } else { self.heads(&self.reader_on_writer(open), &sids, true).await? };
-        let mut heads: HashMap<Sid, SessionHead, RandomState> =
-            heads.into_iter().map(|head| (head.sid, head)).collect();
+        let mut heads: HashMap<Sid, SessionHead> = heads.into_iter().map(|head| (head.sid, head)).collect();
         let mut claimed = |sid: Sid, claim: &Claim| match heads.remove(&sid) {
             Some(head) => Ok(Claimed { sid, record: head.record, queue: head.queue, received: head.received }),
             None => Err(StoreError::Fenced { stored: claim.epoch }), // a later clean start has ended it
@@ -60,8 +58,4 @@ impl Server {
         }
         rows::read_sid(&answer).ok_or_else(|| self.unexpected_answer("a claim"))
     }
-}
-
-const fn is_unavailable(granted: &ClaimResult) -> bool {
-    matches!(granted, Err(StoreError::Unavailable(_)))
 }

@@ -3,18 +3,17 @@
 
 use std::sync::Arc;
 
-use foldhash::fast::RandomState;
-use hashbrown::HashMap;
 use mqtt::{MessageId, PacketId, Qos};
+use platform::hash::HashMap;
 use redis::Value;
 
 use super::Server;
 use super::reader::Reader;
-use super::rows::{self, InFlight};
+use super::rows;
 use super::scripts::Script;
 use crate::backend::{Delayed, Page, Retained, SessionHead, Stored, Waiting};
 use crate::error::StoreError;
-use crate::format;
+use crate::format::{self, InFlight};
 use crate::op::Body;
 use crate::record::Sid;
 
@@ -40,19 +39,8 @@ impl Server {
             let mut command = reader.open.call(Script::Fetch, &self.prefix);
             let room = (max_bytes - bytes.min(max_bytes)).clamp(1, PAGE_BYTES);
             command.arg(rows::sid(sid)).arg(&after[..]).arg((max_n - page.len()).min(PAGE_ROWS)).arg(room);
-            let mut found: Vec<Vec<u8>> = match reader.query::<(u8, Vec<Vec<u8>>)>(command).await? {
-                (_, found) if found.is_empty() => break,
-                (more, found) => {
-                    let last = found.len().saturating_sub(2);
-                    after = if more == 0 {
-                        Vec::new()
-                    } else {
-                        rows::lower_bound(&found[last][..8.min(found[last].len())])
-                    };
-                    found
-                }
-            };
-            for pair in found.chunks_exact_mut(2) {
+            let (more, found): (u8, Vec<Vec<u8>>) = reader.query(command).await?;
+            for pair in found.chunks_exact(2) {
                 if page.len() >= max_n || (bytes >= max_bytes && !page.is_empty()) {
                     break;
                 }
@@ -63,9 +51,9 @@ impl Server {
                 bytes += stored.message.heap_size();
                 page.push(stored);
             }
-            if after.is_empty() {
-                break;
-            }
+            // The last pair begins with the sequence number after which the next call continues.
+            let Some(last) = found.get(found.len().saturating_sub(2)).filter(|_| more != 0) else { break };
+            after = rows::lower_bound(&last[..8.min(last.len())]);
         }
         Ok(page)
     }
@@ -151,9 +139,9 @@ impl Server {
     }
 
     fn fill_queue(&self, head: &mut SessionHead, waiting: &[(Vec<u8>, u64)], flight: &[(Vec<u8>, Vec<u8>)]) {
-        let mut sent: HashMap<u64, (PacketId, bool), RandomState> = HashMap::default();
+        let mut sent: HashMap<u64, (PacketId, bool)> = HashMap::default();
         for (field, value) in flight {
-            match rows::decode_in_flight(field, value) {
+            match format::decode_in_flight(field, value, b's', b'r') {
                 Some(InFlight::Sent { seq, packet_id, is_released }) => {
                     sent.insert(seq, (packet_id, is_released));
                 }
@@ -242,7 +230,7 @@ fn decode_stored(member: &[u8], body: &[u8]) -> Option<Stored> {
     Some(Stored { seq: u64::from_be_bytes(seq.try_into().ok()?), entry, message })
 }
 
-fn decode_waiting(member: &[u8], size: u64, sent: &mut HashMap<u64, (PacketId, bool), RandomState>) -> Option<Waiting> {
+fn decode_waiting(member: &[u8], size: u64, sent: &mut HashMap<u64, (PacketId, bool)>) -> Option<Waiting> {
     let (seq, entry) = member.split_at_checked(8)?;
     let seq = u64::from_be_bytes(seq.try_into().ok()?);
     let (qos, named, expires_at) = format::entry_header(entry).ok()?;

@@ -3,21 +3,20 @@
 
 use std::sync::atomic::Ordering::Relaxed;
 
-use foldhash::fast::RandomState;
-use hashbrown::HashMap;
+use platform::hash::HashMap;
 
-use super::claim::{DEFER_EXPIRY, SET_OWNER, is_granted, matches_claim};
+use super::claim::{insert_sessions, is_granted, matches_claim, set_owner};
 use super::plan::hash;
 use super::pool::PooledConnection;
 use super::server::{Fault, Server};
-use super::statement::{OnConflict, Row, SESSION, Statement, Value, int, signed};
-use super::write::{blobs, drop_sessions, ints};
+use super::statement::{Row, Statement, signed};
+use super::write::{blobs, drop_sessions};
 use super::{Sql, take_rows};
 use crate::backend::{Claim, Claimed};
 use crate::record::Sid;
 
 type Key = [u8; 32];
-type SessionRows = HashMap<Key, Row, RandomState>;
+type SessionRows = HashMap<Key, Row>;
 
 enum Decision {
     Resume(i64),
@@ -63,11 +62,7 @@ impl<S: Server> Sql<S> {
         let mut new: Vec<(Key, &Claim)> = Vec::new();
         for (claim, fate) in claims.iter().zip(fates) {
             match fate {
-                Decision::Resume(sid) => {
-                    let node = Value::Bytes(claim.node.as_bytes().to_vec());
-                    statements.push(Statement::Text(SET_OWNER, vec![int(claim.epoch), node, Value::Int(*sid)]));
-                    statements.push(Statement::Text(DEFER_EXPIRY, vec![Value::Int(*sid)]));
-                }
+                Decision::Resume(sid) => statements.extend(set_owner(claim, *sid)),
                 Decision::New(key) => new.push((*key, claim)),
                 Decision::Fenced(_) => {}
             }
@@ -77,25 +72,16 @@ impl<S: Server> Sql<S> {
             self.has_garbage.store(true, Relaxed);
         }
         drop_sessions(old.into_iter(), &mut statements);
-        if !new.is_empty() {
-            statements.extend(self.raise_sids(connection.server()));
-        }
         if new.is_empty() {
             statements.push(Statement::Commit);
             connection.run(&statements).await?;
             return Ok(SessionRows::default());
         }
+        statements.extend(self.raise_sids(connection.server()));
         new.sort_unstable_by_key(|(key, _)| *key); // the same order at all nodes prevents deadlocks
-        let keys = || blobs(new.iter().map(|(key, _)| key.to_vec()));
-        let columns = vec![
-            keys(),
-            blobs(new.iter().map(|(_, claim)| claim.client_id.as_bytes().to_vec())),
-            ints(new.iter().map(|(_, claim)| signed(claim.epoch))),
-            blobs(new.iter().map(|(_, claim)| claim.node.as_bytes().to_vec())),
-        ];
-        statements.push(Statement::Insert(&SESSION, OnConflict::Keep, columns));
+        statements.push(insert_sessions(&new));
         let at = statements.len();
-        statements.extend([Statement::Clients(keys()), Statement::Commit]);
+        statements.extend([Statement::Clients(blobs(new.iter().map(|(key, _)| key.to_vec()))), Statement::Commit]);
         let mut replies = connection.run(&statements).await?;
         self.mark_raised(connection.server());
         Ok(rows_by_key(take_rows(&mut replies, at)))

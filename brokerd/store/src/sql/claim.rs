@@ -5,7 +5,7 @@ use std::sync::atomic::Ordering::Relaxed;
 use super::plan::hash;
 use super::pool::PooledConnection;
 use super::server::{Fault, Server};
-use super::statement::{Column, OnConflict, Reply, Row, SESSION, Statement, Value, int, signed};
+use super::statement::{OnConflict, Reply, Row, SESSION, Statement, Value, int, signed};
 use super::write::{blobs, drop_sessions, ints};
 use super::{Sql, take_rows};
 use crate::backend::{Claim, Claimed};
@@ -13,10 +13,10 @@ use crate::format;
 use crate::record::Sid;
 
 const FIND_OWNER: &str = "SELECT sid, epoch, node FROM brokerd_session WHERE client = ? FOR UPDATE";
-pub(super) const SET_OWNER: &str = "UPDATE brokerd_session SET epoch = ?, node = ? WHERE sid = ?";
+const SET_OWNER: &str = "UPDATE brokerd_session SET epoch = ?, node = ? WHERE sid = ?";
 /// Postpones the expiry of a claimed session by a minute, so that the new owner has time to save the client's
 /// connection.
-pub(super) const DEFER_EXPIRY: &str =
+const DEFER_EXPIRY: &str =
     "UPDATE brokerd_record SET ends_at = GREATEST(ends_at, {now} + 60000) WHERE sid = ? AND ends_at IS NOT NULL";
 const RECORD: &str = "SELECT sid, body FROM brokerd_record WHERE sid = ?";
 
@@ -59,8 +59,8 @@ impl<S: Server> Sql<S> {
 
     /// Returns `None` if another node was faster. The caller must then read the session again.
     async fn try_claim(&self, connection: &mut PooledConnection<'_, S>, claim: &Claim) -> Result<Option<i64>, Fault> {
-        let client = hash(&claim.client_id).to_vec();
-        let find = Statement::Text(FIND_OWNER, vec![Value::Bytes(client.clone())]);
+        let client = hash(&claim.client_id);
+        let find = Statement::Text(FIND_OWNER, vec![Value::Bytes(client.to_vec())]);
         let mut replies = connection.run(&[Statement::Begin { is_durable: true }, find.clone()]).await?;
         let known = take_rows(&mut replies, 1).into_iter().next();
         let epoch = known.as_ref().map_or(0, |row| row.int(1));
@@ -75,9 +75,7 @@ impl<S: Server> Sql<S> {
         if let Some(row) = known {
             let sid = signed(row.int(0));
             if !claim.is_clean {
-                let node = Value::Bytes(claim.node.as_bytes().to_vec());
-                statements.push(Statement::Text(SET_OWNER, vec![int(claim.epoch), node, Value::Int(sid)]));
-                statements.push(Statement::Text(DEFER_EXPIRY, vec![Value::Int(sid)]));
+                statements.extend(set_owner(claim, sid));
                 statements.push(Statement::Commit);
                 connection.run(&statements).await?;
                 return Ok(Some(sid));
@@ -85,7 +83,7 @@ impl<S: Server> Sql<S> {
             drop_sessions(std::iter::once(sid), &mut statements);
             self.has_garbage.store(true, Relaxed);
         }
-        statements.push(Statement::Insert(&SESSION, OnConflict::Keep, session_row(claim, client)));
+        statements.push(insert_sessions(&[(client, claim)]));
         let at = statements.len();
         statements.extend([find, Statement::Commit]);
         let mut replies = connection.run(&statements).await?;
@@ -124,12 +122,18 @@ pub(super) fn is_granted(row: &Row, claim: &Claim) -> bool {
     claim.is_granted(row.int(1), &row.text(2).unwrap_or_default())
 }
 
-fn session_row(claim: &Claim, client: Vec<u8>) -> Vec<Column> {
-    let blob = |bytes: Vec<u8>| blobs(std::iter::once(bytes));
-    vec![
-        blob(client),
-        blob(claim.client_id.as_bytes().to_vec()),
-        ints(std::iter::once(signed(claim.epoch))),
-        blob(claim.node.as_bytes().to_vec()),
-    ]
+pub(super) fn set_owner(claim: &Claim, sid: i64) -> [Statement; 2] {
+    let values = vec![int(claim.epoch), Value::Bytes(claim.node.as_bytes().to_vec()), Value::Int(sid)];
+    [Statement::Text(SET_OWNER, values), Statement::Text(DEFER_EXPIRY, vec![Value::Int(sid)])]
+}
+
+/// Each claim comes with the hash of its client id.
+pub(super) fn insert_sessions(new: &[([u8; 32], &Claim)]) -> Statement {
+    let columns = vec![
+        blobs(new.iter().map(|(key, _)| key.to_vec())),
+        blobs(new.iter().map(|(_, claim)| claim.client_id.as_bytes().to_vec())),
+        ints(new.iter().map(|(_, claim)| signed(claim.epoch))),
+        blobs(new.iter().map(|(_, claim)| claim.node.as_bytes().to_vec())),
+    ];
+    Statement::Insert(&SESSION, OnConflict::Keep, columns)
 }

@@ -3,9 +3,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use foldhash::fast::RandomState;
-use hashbrown::HashMap;
 use mqtt::MessageId;
+use platform::hash::HashMap;
 
 use super::statement::signed;
 use crate::format;
@@ -27,7 +26,7 @@ impl Owner {
     }
 }
 
-pub(super) type Owners = HashMap<Sid, Owner, RandomState>;
+pub(super) type Owners = HashMap<Sid, Owner>;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct EntryRow {
@@ -192,7 +191,7 @@ impl EntryRow {
         let body = encoded(|out| format::encode_entry(entry, out));
         let size = format::entry_header(&body).map_or(0, |(_, size, _)| i64::from(size));
         let mid = match entry.body {
-            Body::Shared(id, _) => Some(format::encode_id(id).to_vec()),
+            Body::Shared(id, _) => Some(mid(id)),
             Body::Inline(_) => None,
         };
         Self { qos: entry.qos as i64, size, expires_at: entry.expires_at.map(signed), mid, body }
@@ -236,11 +235,6 @@ pub(super) fn topic_key(topic: &str) -> [u8; 32] {
         None => {}
     }
     key
-}
-
-/// Bytes that sort in the order of stamps.
-pub(super) fn stamp_bytes(stamp: Stamp) -> Vec<u8> {
-    [stamp.hlc.to_be_bytes(), stamp.node.to_be_bytes()].concat()
 }
 
 pub(super) fn mid(id: MessageId) -> Vec<u8> {

@@ -82,7 +82,9 @@ impl<S: Server> ConnectionPool<S> {
             if before.is_some() {
                 tracing::warn!("{}: {}", S::NAME, crate::SERVER_CHANGED);
             }
-            self.warn_if_unsafe(&mut link).await?;
+            for lack in warnings(&link.run(&[Statement::Text(S::UNSAFE_SETTINGS, Vec::new())]).await?) {
+                tracing::warn!("{}: {lack}", S::NAME);
+            }
         }
         let mut primary = self.primary.lock();
         if is_writer {
@@ -92,13 +94,6 @@ impl<S: Server> ConnectionPool<S> {
             return Err(Fault::Lost("its address now leads to another server".into()));
         }
         Ok(Conn { link, server })
-    }
-
-    async fn warn_if_unsafe(&self, link: &mut S::Link) -> Result<(), Fault> {
-        for lack in warnings(&link.run(&[Statement::Text(S::UNSAFE_SETTINGS, Vec::new())]).await?) {
-            tracing::warn!("{}: {lack}", S::NAME);
-        }
-        Ok(())
     }
 
     pub(super) async fn unsafe_settings(&self) -> Result<Vec<String>, Fault> {

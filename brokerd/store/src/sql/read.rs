@@ -2,10 +2,9 @@
 
 use std::sync::Arc;
 
-use foldhash::fast::RandomState;
-use hashbrown::HashMap;
 use mqtt::message::SharedMessage;
 use mqtt::{MessageId, PacketId, Qos};
+use platform::hash::HashMap;
 
 use super::plan::{mid, topic_key};
 use super::pool::PooledConnection;
@@ -34,9 +33,9 @@ const DELAYED: &str = "SELECT mid, body FROM brokerd_delayed WHERE mid > ? ORDER
 const MAX_WITH_QUEUES: usize = 100;
 
 /// Deliveries of sessions, and packet identifiers without a PUBREL.
-pub(super) type Unfinished = HashMap<Sid, (Vec<Waiting>, Vec<PacketId>), RandomState>;
+pub(super) type Unfinished = HashMap<Sid, (Vec<Waiting>, Vec<PacketId>)>;
 
-type Bodies = HashMap<MessageId, SharedMessage, RandomState>;
+type Bodies = HashMap<MessageId, SharedMessage>;
 
 impl<S: Server> Sql<S> {
     pub(super) async fn fetch_page(
@@ -116,7 +115,7 @@ impl<S: Server> Sql<S> {
         let ask = |text| Statement::Text(text, vec![Value::Int(first), Value::Int(last)]);
         let mut replies = connection.run(&[ask(WAITING), ask(IN_FLIGHT), ask(RECEIVED)]).await?;
         let mut found = Unfinished::default();
-        let mut sent: HashMap<(Sid, u64), (PacketId, bool), RandomState> = HashMap::default();
+        let mut sent: HashMap<(Sid, u64), (PacketId, bool)> = HashMap::default();
         for row in take_rows(&mut replies, 1) {
             if let Some(id) = packet_id(row.int(2)) {
                 sent.insert((Sid(row.int(0)), row.int(1)), (id, row.int(3) != 0));

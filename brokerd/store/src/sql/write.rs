@@ -1,6 +1,6 @@
 //! Turns a plan into statements: first deletions, then insertions. One statement covers many rows.
 
-use super::plan::{Change, Plan, stamp_bytes};
+use super::plan::{Change, Plan};
 use super::statement::{
     Column, DELAYED, FLIGHT, GARBAGE, MESSAGE, OnConflict, QUEUE, RECEIVED, RECORD, RETAINED, SESSION_BY_SID,
     Statement, Table,
@@ -34,7 +34,8 @@ impl Plan {
         let dropped = || self.retained.iter().filter_map(|(hash, change)| Some((hash, change.drop?)));
         if dropped().next().is_some() {
             let hashes = blobs(dropped().map(|(hash, _)| hash.to_vec()));
-            out.push(Statement::DeleteEarlier(vec![hashes, blobs(dropped().map(|(_, stamp)| stamp_bytes(stamp)))]));
+            let stamps = blobs(dropped().map(|(_, stamp)| stamp.to_be_bytes().to_vec()));
+            out.push(Statement::DeleteEarlier(vec![hashes, stamps]));
         }
     }
 
@@ -76,7 +77,7 @@ impl Plan {
         let retained: Vec<_> = self.retained.into_iter().filter_map(|(hash, one)| Some((hash, one.put?))).collect();
         let mut columns = vec![blobs(retained.iter().map(|(hash, _)| hash.to_vec()))];
         columns.push(blobs(retained.iter().map(|(_, row)| row.topic.as_bytes().to_vec())));
-        let stamps = blobs(retained.iter().map(|(_, row)| stamp_bytes(row.stamp)));
+        let stamps = blobs(retained.iter().map(|(_, row)| row.stamp.to_be_bytes().to_vec()));
         columns.push(blobs(retained.into_iter().map(|(_, row)| row.body)));
         columns.push(stamps);
         insert(&RETAINED, OnConflict::KeepNewer, columns, out);

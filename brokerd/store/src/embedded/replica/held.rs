@@ -1,6 +1,6 @@
 //! The replica that this node holds of another node's store.
 
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::Relaxed;
 
@@ -132,16 +132,13 @@ impl Replicas for DiskReplicas {
     }
 
     fn remove(&self, name: &str) -> Result<(), StoreError> {
-        remove(&self.settings.directory.join(name))
-    }
-}
-
-fn remove(directory: &Path) -> Result<(), StoreError> {
-    match std::fs::remove_dir_all(directory) {
-        Err(error) if error.kind() != std::io::ErrorKind::NotFound => {
-            Err(StoreError::Open(directory.display().to_string(), error.to_string()))
+        let directory = self.settings.directory.join(name);
+        match std::fs::remove_dir_all(&directory) {
+            Err(error) if error.kind() != std::io::ErrorKind::NotFound => {
+                Err(StoreError::Open(directory.display().to_string(), error.to_string()))
+            }
+            _ => Ok(()),
         }
-        _ => Ok(()),
     }
 }
 

@@ -52,12 +52,15 @@ pub(super) struct Cursor {
 /// The table and the key after which reading continues. `None` is the end.
 pub type Next = Option<(usize, Option<Vec<u8>>)>;
 
+#[derive(Default)]
 enum Phase {
+    #[default]
     Off,
     Reading(Cursor),
     Synced,
 }
 
+#[derive(Default)]
 struct State {
     phase: Phase,
     /// Counts the initial syncs that were started.
@@ -78,6 +81,7 @@ struct State {
 }
 
 /// The sender's side of replication.
+#[derive(Default)]
 pub struct Outgoing {
     state: Mutex<State>,
     /// Locked before `state`. Keeps replies in the order of their commits.
@@ -99,24 +103,6 @@ pub struct Outgoing {
 impl std::fmt::Debug for Outgoing {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("Outgoing").field("progress", &self.progress()).finish_non_exhaustive()
-    }
-}
-
-impl Default for Outgoing {
-    fn default() -> Self {
-        Self {
-            state: Mutex::new(State::new(Phase::Off, 0)),
-            reply_lock: Mutex::default(),
-            is_on: AtomicBool::new(false),
-            is_suspended: AtomicBool::new(false),
-            is_counting: AtomicBool::new(false),
-            is_in_view: AtomicBool::new(false),
-            commits: AtomicU64::new(0),
-            why_missing: Mutex::default(),
-            changed: Notify::new(),
-            drained: Notify::new(),
-            wake: OnceLock::new(),
-        }
     }
 }
 
@@ -177,7 +163,7 @@ impl Outgoing {
             let generation = state.generation + 1;
             let phase = if is_on { Phase::Reading(Cursor { generation, ..Cursor::default() }) } else { Phase::Off };
             self.is_on.store(is_on, Relaxed);
-            std::mem::replace(&mut *state, State::new(phase, generation)).waiting
+            std::mem::replace(&mut *state, State { phase, generation, ..State::default() }).waiting
         };
         self.drained.notify_one();
         waiting.into_iter().for_each(|(_, reply)| reply(true));
@@ -317,22 +303,6 @@ impl Outgoing {
 }
 
 impl State {
-    fn new(phase: Phase, generation: u64) -> Self {
-        let (rows, sending, waiting) = (Vec::new(), (Bytes::new(), false), VecDeque::new());
-        Self {
-            phase,
-            generation,
-            rows,
-            sending,
-            is_sync_sent: false,
-            is_sync_acked: false,
-            written: 0,
-            sent: 0,
-            acked: 0,
-            waiting,
-        }
-    }
-
     fn bytes(&self) -> usize {
         self.rows.len() + self.sending.0.len()
     }

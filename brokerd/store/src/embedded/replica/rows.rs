@@ -99,16 +99,11 @@ pub(super) fn read<'a>(rows: &mut Reader<'a>) -> Result<Option<Row<'a>>, DecodeE
     }
     let number = usize::from(rows.u8()?);
     let (table, _) = *TABLES.get(number).ok_or(DecodeError::Malformed)?;
-    let (key, value) = (read_length(rows)?, read_length(rows)?);
+    let (key, value) = (u32::from_be_bytes(rows.array()?), u32::from_be_bytes(rows.array()?));
     let key = rows.take(key as usize)?;
     if key.is_empty() || key.len() > MAX_LENGTH {
         return Err(DecodeError::Malformed); // the engine would panic
     }
     let value = if value == REMOVED { None } else { Some(rows.take(value as usize)?) };
     if is_replicated(table, key) { Ok(Some(Row { table, key, value })) } else { Err(DecodeError::Malformed) }
-}
-
-fn read_length(rows: &mut Reader<'_>) -> Result<u32, DecodeError> {
-    let bytes = rows.take(4)?.try_into().map_err(|_| DecodeError::Malformed)?;
-    Ok(u32::from_be_bytes(bytes))
 }
