@@ -5,7 +5,7 @@ use std::sync::Arc;
 use mqtt::{Message, PacketId};
 
 use super::outgoing::NO_MATCHING_LINE;
-use super::{Machine, Queue, Target};
+use super::{Machine, Queue};
 use crate::inbox::{self, Stage, Unconfirmed};
 use crate::outbox::{Entry, Origin};
 use crate::{Action, DeadLetter, Direction, Envelope, WINDOW};
@@ -111,7 +111,7 @@ impl Machine {
     /// # Errors
     /// No message blocks the bridge, or the dead-letter queue is full.
     pub fn skip(&mut self, waiting: u64) -> Result<(), &'static str> {
-        if matches!(self.target, Target::Connected { .. }) && self.outbox.last_failure.is_none() {
+        if self.is_connected() && self.outbox.last_failure.is_none() {
             Err("it is up, so no message blocks it")
         } else if waiting == 0 {
             Err("no message waits for it")

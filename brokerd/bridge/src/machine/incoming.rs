@@ -7,7 +7,7 @@ use mqtt::{Message, PacketId, Qos};
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::outgoing::{LOOP_DETECTED, NO_MATCHING_LINE};
-use super::{Machine, Queue, RemoteBacklog, Target};
+use super::{Machine, Queue, RemoteBacklog};
 use crate::envelope::topic_hash;
 use crate::inbox::{self, Stage, Unconfirmed};
 use crate::timers::FETCH_WINDOW;
@@ -147,7 +147,7 @@ impl Machine {
     pub fn completed(&mut self, packet_id: PacketId) {
         let Some(at) = self.inbox.releases.iter().position(|id| *id == packet_id) else { return };
         self.inbox.releases.remove(at);
-        if matches!(self.target, Target::Connected { .. }) {
+        if self.is_connected() {
             self.actions.push_back(Action::Answer(AckKind::PubComp, packet_id));
         }
     }

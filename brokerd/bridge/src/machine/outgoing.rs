@@ -5,7 +5,7 @@ use std::sync::Arc;
 use mqtt::{Message, PacketId, Qos};
 use xxhash_rust::xxh3::xxh3_64;
 
-use super::{Backlog, Machine, Queue, Target};
+use super::{Backlog, Machine, Queue};
 use crate::inbox::Stage;
 use crate::outbox::{Entry, Origin, Outcome};
 use crate::{Action, Delivered, Direction, Envelope, Failure, Kind};
@@ -71,8 +71,7 @@ impl Machine {
     /// Whether another address may work better. A target that requests a delay is alive.
     fn should_fail_over(&self, failure: &Failure) -> bool {
         let has_choice = self.settings.addresses > 1 && self.settings.takes_batches;
-        let is_connected = matches!(self.target, Target::Connected { .. });
-        has_choice && is_connected && matches!(failure.kind, Kind::Later(None) | Kind::Misconfigured)
+        has_choice && self.is_connected() && matches!(failure.kind, Kind::Later(None) | Kind::Misconfigured)
     }
 
     /// Reports the result of [`Action::LookAhead`], with [`crate::Search::keeps_order`].
