@@ -1,5 +1,5 @@
 //! The cluster side of this node: membership, routes, forwarding and claims over authenticated links. Implements
-//! `router::Forward` and `registry::Elsewhere`. Never touches a client's socket or session.
+//! `router::Forward` and `registry::ClusterRegistry`. Never touches a client's socket or session.
 
 pub mod claims;
 mod compat;

@@ -108,11 +108,11 @@ impl Asker {
         self.spawn_request(request, &Handle::current())
     }
 
-    /// Like [`Self::fanout`], for changes. Their tasks, such as those of a listener, run on the control runtime and live
+    /// Like [`Self::ask`], for changes. Their tasks, such as those of a listener, run on the control runtime and live
     /// as long as the node.
     ///
     /// # Errors
-    /// Like [`Self::fanout`].
+    /// Like [`Self::ask`].
     pub fn order(&self, request: AskRequest) -> Result<Parts, Status> {
         self.spawn_request(request, &self.control)
     }

@@ -1,4 +1,4 @@
-//! The barrier of a session move with replicas: see [`brokerd_base::registry::Elsewhere::barrier`]. It costs a request
+//! The barrier of a session move with replicas: see [`brokerd_base::registry::ClusterRegistry::barrier`]. It costs a request
 //! to every member, so moves from one node share it. A move never joins a running barrier, which may miss its messages.
 
 use std::sync::Arc;

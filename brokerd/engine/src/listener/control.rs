@@ -178,7 +178,7 @@ impl Listeners {
                 () = accept::accept(&listening, &listener, &*clients) => {}
             }
             drop(listening);
-            let _ = over.send(()); // unblocks `hang_up`
+            let _ = over.send(()); // unblocks `close_socket`
         }));
         SocketState::Listening { socket, stop, task_done }
     }

@@ -123,7 +123,7 @@ impl Transport {
         self.socket().limit_unsent();
     }
 
-    /// Reverts [`Self::assign_number`]: tasks can wait for the connection again.
+    /// Reverts [`Self::name`]: tasks can wait for the connection again.
     pub fn unname(&mut self) -> io::Result<()> {
         self.socket_mut().release_number()
     }
@@ -330,7 +330,7 @@ impl Transport {
         self.read_watched(buffer, |_| ()).await
     }
 
-    /// Like [`Self::read`], but calls `note` with [`Self::buffered`] after each read that brought no data for the reader.
+    /// Like [`Self::read`], but calls `note` with [`Self::held`] after each read that brought no data for the reader.
     pub async fn read_watched(&self, buffer: &mut [u8], mut note: impl FnMut(usize)) -> io::Result<usize> {
         loop {
             self.readable().await?;

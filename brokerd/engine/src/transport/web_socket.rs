@@ -55,7 +55,7 @@ pub(super) struct WebSocket {
 }
 
 impl WebSocket {
-    /// `most` limits the size of a message. It may be generous, because messages are not buffered.
+    /// `max_message_size` limits the size of a message. It may be generous, because messages are not buffered.
     pub(super) fn new(unread: Vec<u8>, max_message_size: u64) -> Self {
         Self { unread, max_message_size, is_final: true, ..Self::default() }
     }

@@ -82,7 +82,7 @@ impl Workers {
         &self.traces
     }
 
-    /// The workers apply a change of the rulebook after [`Self::reload_rules`].
+    /// The workers apply a change of the rulebook after [`Self::follow_rules`].
     #[must_use]
     pub const fn rulebook(&self) -> &Arc<Rulebook> {
         &self.rulebook

@@ -276,7 +276,7 @@ impl Session {
         serial.map_or_else(Vec::new, |serial| self.outbound.reclaim(serial, true, (most, bytes), out))
     }
 
-    /// Whether nothing is queued, in flight, or waiting for an acknowledgement. [`Self::free_if_empty`] then has no effect.
+    /// Whether nothing is queued, in flight, or waiting for an acknowledgement. [`Self::rest`] then has no effect.
     #[must_use]
     pub const fn is_at_rest(&self) -> bool {
         self.inbound.is_idle() && self.outbound.is_idle()

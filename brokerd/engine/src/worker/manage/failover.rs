@@ -14,7 +14,7 @@ use crate::worker::shard::failover::to_candidate;
 use crate::worker::workers::{POLL_INTERVAL, Workers};
 
 impl Workers {
-    /// Acts on a new [`Service`].
+    /// Acts on a new `Service`.
     pub fn follow_service(&self) {
         self.worker_ids().for_each(|worker| drop(self.call_paced(worker, Shard::apply_service)));
     }

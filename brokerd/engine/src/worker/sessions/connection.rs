@@ -28,7 +28,7 @@ pub(crate) struct Conn {
     pub(crate) is_congested: bool,
     /// Not read, because too many acknowledgements for the client are outstanding.
     pub(crate) owes_acks: bool,
-    /// Not read until [`Shard::resume_rate_limited`], because the client exceeded its rate.
+    /// Not read until `Shard::resume_rate_limited`, because the client exceeded its rate.
     pub(crate) is_rate_limited: bool,
     pub(crate) is_greedy: bool,
     /// Maximum bytes per read, if the identity has a rate limit; otherwise 0.

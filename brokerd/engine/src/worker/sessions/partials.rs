@@ -43,7 +43,7 @@ pub(crate) struct Partials {
 }
 
 impl Partials {
-    /// `most` limits the total size. A single packet may exceed it.
+    /// `max_bytes` limits the total size. A single packet may exceed it.
     pub(crate) const fn new(max_bytes: usize) -> Self {
         Self { max_bytes, bytes: 0, by_age: BTreeMap::new(), last_id: NonZeroU64::MIN }
     }
