@@ -68,13 +68,13 @@ impl Authorizer {
         &mut self.pending
     }
 
-    pub(crate) fn set_operator_answers(&mut self, answers: Option<DecisionCache>) {
+    pub(crate) fn set_operator_decisions(&mut self, answers: Option<DecisionCache>) {
         self.operator_answers = answers;
     }
 
     /// The cached answers for the current request, including expired ones.
-    fn answers<'a>(&'a self, entry: &'a Entry) -> CacheView<'a> {
-        self.operator_answers.as_ref().or_else(|| entry.decisions()).map_or_else(CacheView::default, CacheView::any)
+    fn cached_decisions<'a>(&'a self, entry: &'a Entry) -> CacheView<'a> {
+        self.operator_answers.as_ref().or_else(|| entry.authz_cache()).map_or_else(CacheView::default, CacheView::any)
     }
 
     /// Checks a PUBLISH before its session sees it, if there are external sources. `topic` is `None` for an unknown alias.
@@ -88,7 +88,7 @@ impl Authorizer {
         self.publish_verdict = Verdict::Deny;
         let (check, known) = (
             entry.access_check(Action::Publish(topic?), publish.qos, publish.retain),
-            CacheView::at(entry.decisions(), now),
+            CacheView::at(entry.authz_cache(), now),
         );
         let verdict = self.policy.check(&check, known);
         let question = if verdict == Verdict::Unknown { self.policy.question(&check, known) } else { None };
@@ -120,9 +120,9 @@ impl Authorizer {
         now: Time,
     ) -> Vec<AuthzQuery> {
         let (known, mut questions, mut unchanged) =
-            (CacheView::at(entry.decisions(), now), HashSet::default(), Vec::new());
+            (CacheView::at(entry.authz_cache(), now), HashSet::default(), Vec::new());
         for (number, (filter, qos)) in filters.enumerate() {
-            let check = entry.access_check(Action::Subscribe(without_exclusive(&filter)), qos.min(max_qos), false);
+            let check = entry.access_check(Action::Subscribe(strip_exclusive_prefix(&filter)), qos.min(max_qos), false);
             match if number < MAX_FILTERS { self.policy.check(&check, known) } else { Verdict::Failed } {
                 Verdict::Allow | Verdict::Deny => {}
                 Verdict::Unknown => questions.extend(self.policy.question(&check, known)),
@@ -132,7 +132,7 @@ impl Authorizer {
         if let Some(access) = entry.access_mut().filter(|_| questions.is_empty()) {
             unchanged.sort_unstable_by_key(|granted| granted.serial);
             access.unchanged = unchanged.into();
-            entry.unpin_answers();
+            entry.unpin_authz_cache();
         }
         questions.into_iter().collect()
     }
@@ -140,7 +140,7 @@ impl Authorizer {
     /// Whether a client may subscribe. External sources were asked before the session saw the request.
     pub(crate) fn check_subscription(&self, entry: Option<&Entry>, filter: &str, qos: Qos) -> Verdict {
         let check = |entry: &Entry| {
-            self.policy.check(&entry.access_check(Action::Subscribe(filter), qos, false), self.answers(entry))
+            self.policy.check(&entry.access_check(Action::Subscribe(filter), qos, false), self.cached_decisions(entry))
         };
         entry.map_or(Verdict::Deny, check)
     }
@@ -149,7 +149,7 @@ impl Authorizer {
     /// because no source has denied it.
     pub(crate) fn keeps_subscription(&self, entry: &mut Entry, granted: &Granted) -> bool {
         let check = entry.access_check(Action::Subscribe(granted.plain()), granted.options.qos, false);
-        if matches!(self.policy.recheck(&check, self.answers(entry)), Recheck::Deny) {
+        if matches!(self.policy.recheck(&check, self.cached_decisions(entry)), Recheck::Deny) {
             return false;
         }
         if let Some(access) = entry.conn.as_ref().and_then(|conn| conn.access.as_ref())
@@ -161,7 +161,7 @@ impl Authorizer {
     }
 
     pub(crate) fn cause_of_denial(&self, entry: &Entry, action: Action<'_>, qos: Qos, retain: bool) -> String {
-        self.policy.cause(&entry.access_check(action, qos, retain), self.answers(entry))
+        self.policy.cause(&entry.access_check(action, qos, retain), self.cached_decisions(entry))
     }
 
     /// Begins a request of a connected client to the external sources.
@@ -203,7 +203,7 @@ impl Authorizer {
 }
 
 /// Permissions concern the filter of an exclusive subscription, not its prefix.
-pub(crate) fn without_exclusive(filter: &str) -> &str {
+pub(crate) fn strip_exclusive_prefix(filter: &str) -> &str {
     mqtt::topic::parse_exclusive(filter).unwrap_or(filter)
 }
 
@@ -213,7 +213,7 @@ mod tests {
 
     use mqtt::packet::{Subscription, SubscriptionOptions};
 
-    use super::review::Findings;
+    use super::review::ReviewOutcome;
     use super::*;
     use crate::worker::parts::testing;
 
@@ -226,7 +226,8 @@ mod tests {
 
     #[test]
     fn policy_authorizes_publish_and_subscribe() {
-        let (authorizer, sessions) = (with_acl("topic write up/#\ntopic read down/#\n"), testing::sessions(&["pump"]));
+        let (authorizer, sessions) =
+            (with_acl("allow all publish up/#\nallow all subscribe down/#\n"), testing::sessions(&["pump"]));
         assert_eq!(
             ["up/1", "down/1"].map(|topic| authorizer.may_publish(sessions.at(0).unwrap(), topic)),
             [true, false]
@@ -240,8 +241,8 @@ mod tests {
 
     #[test]
     fn review_ends_only_denied_subscriptions() {
-        let (authorizer, mut sessions) = (with_acl("topic read a\n"), testing::sessions(&["pump"]));
-        let (entry, mut findings) = (sessions.at_mut(0).unwrap(), Findings::default());
+        let (authorizer, mut sessions) = (with_acl("allow all subscribe a\n"), testing::sessions(&["pump"]));
+        let (entry, mut findings) = (sessions.at_mut(0).unwrap(), ReviewOutcome::default());
         let asked = ["a", "b"].map(|filter| Subscription { filter, options: SubscriptionOptions::default() });
         entry.session.request(asked.into_iter(), &testing::settings().session);
         let denied = authorizer.revoke_subscriptions(entry, None, Time(0), &mut findings);
